@@ -2,6 +2,7 @@ package child
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,8 +15,7 @@ import (
 )
 
 const (
-	// StartTimeout ends the wait for a program that never gets ready.
-	StartTimeout = 15 * time.Minute
+	defaultStartTimeout = 3 * time.Minute
 	// A virtual machine may write its classes down before it ends.
 	stopTimeout = 3 * time.Minute
 )
@@ -38,6 +38,8 @@ type Process struct {
 	Log string
 	// Signal ends the program. Nil: it ends by itself when its standard input does.
 	Signal os.Signal
+	// StartTimeout ends the wait for a program that never gets ready. Zero: three minutes.
+	StartTimeout time.Duration
 
 	cmd    *exec.Cmd
 	stdin  io.Closer
@@ -96,7 +98,7 @@ func (p *Process) Launch() error {
 
 // Await returns when the program answers.
 func (p *Process) Await(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, StartTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(p.StartTimeout, defaultStartTimeout))
 	defer cancel()
 	for !p.answers(ctx) {
 		timer := time.NewTimer(20 * time.Millisecond)

@@ -20,8 +20,6 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
-
-	"github.com/qiao-tx/qiao/internal/child"
 )
 
 const (
@@ -33,7 +31,7 @@ const (
 
 // StartTimeout ends the wait for a program that never gets ready. It judges no speed: a Java server needs 15 seconds of a processor to
 // start, and may get a twentieth of one on a busy machine.
-const StartTimeout = child.StartTimeout
+const StartTimeout = 15 * time.Minute
 
 // errNotInstalled reports that the machine lacks what a server needs.
 var errNotInstalled = errors.New("not installed")

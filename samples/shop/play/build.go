@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 // Programs are the commands that run what the shop consists of; arguments follow.
@@ -17,6 +18,8 @@ type Programs struct {
 	Coordinator []string
 	// Go, GoOverDubbo and Java run a service.
 	Go, GoOverDubbo, Java []string
+	// StartTimeout is how long a service may take to get ready. Zero: three minutes.
+	StartTimeout time.Duration
 }
 
 // Build compiles into dir what the shop needs and cfg.Programs lacks. The Go tools are

@@ -78,7 +78,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 			program, dsn = cfg.Programs.Java, d.forJava[name]
 		}
 		f.services[name] = &child.Process{
-			Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"),
+			Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout,
 			Command: slices.Concat(program, []string{
 				"--service", name, "--rpc", cfg.RPC, "--mode", string(cfg.Mode), "--dsn", dsn,
 				"--coordinator", through[name], "--listen", at[name],

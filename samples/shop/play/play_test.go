@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 // The programs are built once for all tests; Java's only where there is a JDK.
 var (
 	goPrograms = sync.OnceValues(func() (play.Programs, error) {
-		var given play.Programs
+		given := play.Programs{StartTimeout: testenv.StartTimeout}
 		if qiao := os.Getenv(testenv.QiaoVariable); qiao != "" {
 			given.Coordinator = []string{qiao, "child", "server"}
 		}
