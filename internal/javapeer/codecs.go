@@ -22,6 +22,8 @@ type Codecs struct {
 	in    *bufio.Writer
 	out   *bufio.Reader
 	log   lockedBuffer
+	// timeout ends the wait for the next answer. The first one has to wait for the start of the process.
+	timeout time.Duration
 }
 
 // StartCodecs runs the process until the test ends.
@@ -32,7 +34,7 @@ func StartCodecs(t testing.TB) *Codecs {
 	if err != nil {
 		t.Fatalf("build the Java codecs: %v", err)
 	}
-	c := &Codecs{t: t}
+	c := &Codecs{t: t, timeout: testenv.StartTimeout}
 	c.cmd = testenv.Java(classpath, "qiao.Codecs")
 	c.cmd.Stderr = &c.log
 	if c.stdin, err = c.cmd.StdinPipe(); err != nil {
@@ -73,7 +75,7 @@ func (c *Codecs) Decompress(id byte, packed []byte) ([]byte, error) { return c.a
 // ask is one question and its answer: see Codecs.java.
 func (c *Codecs) ask(operation, from, to byte, b []byte) ([]byte, error) {
 	c.t.Helper()
-	impatient := time.AfterFunc(testenv.StartTimeout, func() { _ = c.cmd.Process.Kill() })
+	impatient := time.AfterFunc(c.timeout, func() { _ = c.cmd.Process.Kill() })
 	defer impatient.Stop()
 	head := binary.BigEndian.AppendUint32([]byte{operation, from, to}, uint32(len(b)))
 	_, _ = c.in.Write(head)
@@ -83,8 +85,9 @@ func (c *Codecs) ask(operation, from, to byte, b []byte) ([]byte, error) {
 	}
 	var answer [5]byte
 	if _, err := io.ReadFull(c.out, answer[:]); err != nil {
-		c.t.Fatalf("the Java codecs ended, or did not answer within %v: %v", testenv.StartTimeout, err)
+		c.t.Fatalf("the Java codecs ended, or did not answer within %v: %v", c.timeout, err)
 	}
+	c.timeout = patience
 	result := make([]byte, binary.BigEndian.Uint32(answer[1:]))
 	if _, err := io.ReadFull(c.out, result); err != nil {
 		c.t.Fatalf("the Java codecs ended: %v", err)

@@ -162,7 +162,7 @@ func Launch(t testing.TB, program Program) *Peer {
 		}
 		p.stop()
 	})
-	if p.Ready = p.Read(); !p.Ready.Ready {
+	if p.Ready = p.readWithin(testenv.StartTimeout); !p.Ready.Ready {
 		t.Fatalf("the Java client did not get ready: %+v", p.Ready)
 	}
 	return p
@@ -189,10 +189,10 @@ func (p *Peer) stop() {
 func (p *Peer) Do(c Command) Answer {
 	p.t.Helper()
 	for attempt := 1; ; attempt++ {
-		closed := p.log.count(closedAsIdle)
+		logged := p.log.len()
 		p.Write(c)
 		a := p.Read()
-		lost := strings.Contains(a.Error, "RPC timeout") && p.log.count(closedAsIdle) > closed
+		lost := strings.Contains(a.Error, "RPC timeout") && strings.Contains(p.log.String()[logged:], closedAsIdle)
 		if !lost || !slices.Contains(repeatable, c["op"]) || attempt == 3 {
 			return a
 		}
@@ -229,14 +229,19 @@ func (p *Peer) Write(c Command) {
 // patience ends the wait for something that a running client must do.
 const patience = 4 * time.Minute
 
-// Read returns the next answer. The first one has to wait for the client's start.
+// Read returns the next answer.
 func (p *Peer) Read() Answer {
 	p.t.Helper()
-	impatient := time.AfterFunc(testenv.StartTimeout, func() { _ = p.cmd.Process.Kill() })
+	return p.readWithin(patience)
+}
+
+func (p *Peer) readWithin(timeout time.Duration) Answer {
+	p.t.Helper()
+	impatient := time.AfterFunc(timeout, func() { _ = p.cmd.Process.Kill() })
 	line, err := p.stdout.ReadBytes('\n')
 	impatient.Stop()
 	if err != nil {
-		p.t.Fatalf("the Java client ended, or did not answer within %v: %v", testenv.StartTimeout, err)
+		p.t.Fatalf("the Java client ended, or did not answer within %v: %v", timeout, err)
 	}
 	var a Answer
 	if err := json.Unmarshal(line, &a); err != nil {
@@ -257,10 +262,10 @@ func (l *lockedBuffer) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-func (l *lockedBuffer) count(text string) int {
+func (l *lockedBuffer) len() int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return bytes.Count(l.b.Bytes(), []byte(text))
+	return l.b.Len()
 }
 
 func (l *lockedBuffer) String() string {
