@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
@@ -34,7 +36,7 @@ func inProgress(r *report) (flags func(module string) []string) {
 		if module == "." {
 			return nil
 		}
-		return watched(module, race)
+		return testenv.RaceFlags(module, race)
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 // testAgain is make flaky. With one processor and with four, and while others want the
@@ -91,7 +93,7 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err er
 			without, with = divide(packages)
 			all = append(all, tests{module: m, packages: without})
 		}
-		all = append(all, tests{module: m, packages: longestFirst(with), flags: watched(m, race)})
+		all = append(all, tests{module: m, packages: longestFirst(with), flags: testenv.RaceFlags(m, race)})
 	}
 	return slices.DeleteFunc(all, func(t tests) bool { return len(t.packages) == 0 }), nil
 }

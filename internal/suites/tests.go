@@ -75,7 +75,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	close(others)
 	testOthers := func(environment []string) {
 		for m := range others {
-			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: watched(m, race), environment: environment, count: count})
+			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: testenv.RaceFlags(m, race), environment: environment, count: count})
 		}
 	}
 	var running sync.WaitGroup
@@ -83,7 +83,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	ready := make(chan []string, 1)
 	defer close(ready)
 	running.Go(func() {
-		check(ctx, r, modules, func(module string) []string { return watched(module, race) })
+		check(ctx, r, modules, func(module string) []string { return testenv.RaceFlags(module, race) })
 		r.step("no known vulnerabilities", func() (string, error) { return output(ctx, "script/vulnerabilities", "-scan", "package") })
 		if environment, ok := <-ready; ok {
 			testBeside(ctx, r, tests{module: ".", packages: oneByOne, environment: environment, count: count})
@@ -193,14 +193,6 @@ func raceDetector(r *report) []string {
 	}
 	r.notRun("NOT RUN: the race detector: it needs Linux and a C compiler (apt-get install gcc libc6-dev)")
 	return nil
-}
-
-// watched returns the flags of the race detector for a module, or none.
-func watched(module string, race []string) []string {
-	if slices.Contains(testenv.UnwatchedModules, module) {
-		return nil
-	}
-	return race
 }
 
 // withLibraries adds to the flag of the race detector, if it is there, which libraries go without.

@@ -20,10 +20,18 @@ var Unwatched = []string{
 	"-gcflags=github.com/dsnet/compress/...=-race=false",
 }
 
-// UnwatchedModules are the modules whose tests run without the race detector: they start no goroutine, or only use what the
+// unwatchedModules are the modules whose tests run without the race detector: they start no goroutine, or only use what the
 // tests of the root module have watched, or a library that has races of its own, as RocketMQ's client, which is closed
 // without a lock. Those with Dubbo are not here, as its libraries would be compiled a second time.
-var UnwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release"}
+var unwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release"}
+
+// RaceFlags returns the given flags of the race detector if the module in that directory is tested with it, else none.
+func RaceFlags(module string, race []string) []string {
+	if slices.Contains(unwatchedModules, module) {
+		return nil
+	}
+	return race
+}
 
 // BuildFlags are the flags of the race detector if this test has it, else none. A test that has Go compile packages
 // hands them on: make test compiles everything in that form, so they are in Go's cache.

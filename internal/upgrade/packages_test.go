@@ -144,13 +144,9 @@ func load(t *testing.T, dir string, names []string) []*types.Package {
 		paths[i] = module + name
 	}
 	testenv.UsesTree()
-	flags := testenv.BuildFlags()
-	if slices.Contains(testenv.UnwatchedModules, strings.TrimPrefix(dir, "../../")) { // its libraries would be compiled a second time
-		flags = nil
-	}
 	loaded, err := packages.Load(&packages.Config{
 		Mode: packages.NeedName | packages.NeedTypes | packages.NeedExportFile | packages.NeedImports, Dir: dir,
-		BuildFlags: flags,
+		BuildFlags: testenv.RaceFlags(strings.TrimPrefix(dir, "../../"), testenv.BuildFlags()), // as make test has compiled them
 	}, paths...)
 	require.NoError(t, err)
 	require.Len(t, loaded, len(names))
