@@ -9,13 +9,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
-// calm has servers refuse no transactions: that the machine is busy is no overload.
-var calm = []string{"--overload-latency", "0"}
-
 // Two leaders are killed under load: others take over, and what was acknowledged
 // stands. How long it takes is for make failover to say.
 func TestLeadersAreKilled(t *testing.T) {
-	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: calm}
+	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	require.Len(t, r.away, 2)
@@ -24,7 +21,7 @@ func TestLeadersAreKilled(t *testing.T) {
 
 // All nodes are restarted under load, each when the one before is ready: no caller sees an error.
 func TestRollingRestart(t *testing.T) {
-	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: calm}
+	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	require.Empty(t, r.tally.failed)

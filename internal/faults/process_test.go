@@ -171,10 +171,10 @@ func coordinator(t *testing.T, dir string, r *relay.Relay) *process {
 	p := &process{t: t, name: "coordinator", log: filepath.Join(dir, "coordinator.log")}
 	p.command = func() *exec.Cmd {
 		require.NoError(t, os.RemoveAll(portFile))
-		return exec.Command(path, "server", "--listen", "127.0.0.1:0", "--advertise", r.Address(),
+		return exec.Command(path, append([]string{"server", "--listen", "127.0.0.1:0", "--advertise", r.Address(),
 			"--data", filepath.Join(dir, "coordinator"), "--port-file", portFile, "--disk-reserve-mib", "0",
 			"--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", answerTimeout.String(), "--retention", "1h",
-			"--overload-latency", "0") // a busy machine is no reason to refuse transactions
+		}, testenv.Patient...)...)
 	}
 	p.ready = func() bool {
 		text, err := os.ReadFile(portFile)

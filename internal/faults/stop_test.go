@@ -21,7 +21,7 @@ func TestStoppedCoordinator(t *testing.T) {
 	t.Parallel()
 	pause, timeout := 6*time.Second, 5*time.Second
 	if *long {
-		pause = time.Minute // longer than the clients wait, and than both ends keep a silent connection
+		pause = time.Minute // longer than the clients wait for an answer, and than they keep a silent connection
 	}
 	b := newBank(t, testenv.MariaDB(t))
 	var enough atomic.Bool

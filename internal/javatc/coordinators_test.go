@@ -74,7 +74,8 @@ func prepareOurs(t *testing.T) *ours {
 	return s
 }
 
-// start runs it on its data; after the first time on the address it had.
+// start runs it on its data; after the first time on the address it had. It keeps the default limit for idle connections, which is
+// Java's, because testIdle tells the same story on both.
 func (s *ours) start(more ...string) {
 	s.t.Helper()
 	portFile := filepath.Join(s.dir, "port")
