@@ -1,9 +1,9 @@
 package journal
 
 import (
+	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
 	"go.etcd.io/raft/v3/raftpb"
 )
@@ -14,7 +14,6 @@ type Looked struct {
 	*Journal
 	// Torn counts the bytes of an append that a crash has interrupted.
 	Torn int64
-	dir  string
 }
 
 // readOnly is a directory whose files are only read.
@@ -24,7 +23,7 @@ func (d readOnly) Open(name string) (File, error) { return d.open(name, os.O_RDO
 
 // Look reads the journal in a directory, and changes nothing. After damage it returns what comes before that, too.
 func Look(dir string) (*Looked, error) {
-	l := &Looked{Journal: &Journal{disk: readOnly{Directory(dir)}}, dir: dir}
+	l := &Looked{Journal: &Journal{disk: readOnly{Directory(dir)}}}
 	end, err := (&scan{journal: l.Journal}).all()
 	if err != nil {
 		return l, fmt.Errorf("read the log: %w", err)
@@ -45,18 +44,22 @@ func (l *Looked) Bytes() (size int64) {
 // tells how much is lost.
 func (l *Looked) Beyond() (last raftpb.Entry) {
 	numbers, _ := listSegments(l.disk) // as before
+	var c content
 	for i := len(numbers) - 1; i >= 0 && last.Index == 0; i-- {
-		data, err := os.ReadFile(filepath.Join(l.dir, segmentName(numbers[i])))
+		file, err := l.disk.Open(segmentName(numbers[i]))
+		if err == nil {
+			err = errors.Join(c.load(file), file.Close())
+		}
 		if err != nil {
 			continue // it may be what is damaged
 		}
-		for at, end := 0, len(withoutZeros(data)); at < end; {
-			r, err := parse(data[at:])
+		for at := int64(0); at < c.used; {
+			r, err := c.record(at)
 			if err != nil {
 				at += alignment
 				continue
 			}
-			at += r.size
+			at += int64(r.size)
 			if e, _, err := parseEntry(r.payload); err == nil && r.kind == kindEntry && e.Index > l.Last() {
 				last = e
 			}

@@ -58,13 +58,18 @@ func padded(n int) int { return (n + alignment - 1) &^ (alignment - 1) }
 // errNoRecord: the bytes are no record, or not a whole one.
 var errNoRecord = errors.New("no record")
 
+// claimed returns the size of head and payload that the beginning of data states, or 0 if it is not marked as a record.
+func claimed(data []byte) int64 {
+	if len(data) < 8 || binary.LittleEndian.Uint16(data[6:]) != mark {
+		return 0
+	}
+	return headBytes + int64(binary.LittleEndian.Uint32(data))
+}
+
 // parse reads the record at the beginning of data. The payload is a part of data.
 func parse(data []byte) (record, error) {
-	if len(data) < headBytes || binary.LittleEndian.Uint16(data[6:]) != mark {
-		return record{}, errNoRecord
-	}
-	length := int64(binary.LittleEndian.Uint32(data))
-	if length > int64(len(data)-headBytes) {
+	size := claimed(data)
+	if size == 0 || size > int64(len(data)) {
 		return record{}, errNoRecord
 	}
 	r := record{
@@ -73,8 +78,8 @@ func parse(data []byte) (record, error) {
 		last:     data[5]&flagLast != 0,
 		previous: binary.LittleEndian.Uint32(data[8:]),
 		own:      binary.LittleEndian.Uint32(data[12:]),
-		payload:  data[headBytes : headBytes+length],
-		size:     min(headBytes+padded(int(length)), len(data)),
+		payload:  data[headBytes:size],
+		size:     min(padded(int(size)), len(data)),
 	}
 	if r.own != checksum(data[:12], r.payload) {
 		return record{}, errNoRecord

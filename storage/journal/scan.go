@@ -1,11 +1,6 @@
 package journal
 
-import (
-	"bytes"
-	"encoding/binary"
-	"fmt"
-	"slices"
-)
+import "fmt"
 
 // scan reads segments from the oldest to the newest, and takes in what they say.
 //
@@ -14,7 +9,7 @@ import (
 // is damage. Nothing is changed.
 type scan struct {
 	journal *Journal
-	data    []byte // of the segment that is read
+	content // of the segment that is read
 	records []record
 	reset   bool // the base is one that was given by Reset
 }
@@ -66,19 +61,15 @@ func (s *scan) all() (end ending, err error) {
 		if end, err = s.segment(next, i == 0); err != nil {
 			return end, err
 		}
+		if s.cutShort(end.offset) {
+			return end, damaged(next, end.offset, "the file ends within a record, as after an interrupted copy")
+		}
 	}
 	if end.garbage > 0 && end.durable >= 0 {
 		return end, damaged(j.segments[len(j.segments)-1], end.offset, fmt.Sprintf("an unreadable record, though the log continues at %d", end.durable))
 	}
 	j.offset = end.offset
 	return end, nil
-}
-
-func (s *scan) load(file File) error {
-	size := int(file.Size())
-	s.data = slices.Grow(s.data[:0], size)[:size]
-	_, err := file.ReadAt(s.data, 0)
-	return err
 }
 
 func (s *scan) hasHead() bool {
@@ -89,8 +80,8 @@ func (s *scan) hasHead() bool {
 // whole returns the records of the append at an offset, or none if they are not all there.
 func (s *scan) whole(offset int64) []record {
 	s.records = s.records[:0]
-	for offset < int64(len(s.data)) {
-		r, err := parse(s.data[offset:])
+	for offset < s.used {
+		r, err := s.record(offset)
 		if err != nil || r.first != (len(s.records) == 0) {
 			return nil
 		}
@@ -197,29 +188,12 @@ func (s *scan) entry(payload []byte, p place) (wrong string) {
 
 // ending looks at what follows an offset.
 func (s *scan) ending(offset int64) ending {
-	end := ending{offset: offset, durable: -1}
-	rest := s.data[offset:]
-	end.garbage = int64(len(withoutZeros(rest)))
-	for at := alignment; at < int(end.garbage); at += alignment {
-		if binary.LittleEndian.Uint16(rest[at+6:]) != mark {
-			continue
-		}
-		if r, err := parse(rest[at:]); err == nil && r.first {
-			end.durable = offset + int64(at)
+	end := ending{offset: offset, garbage: max(0, s.used-offset), durable: -1}
+	for at := offset + alignment; at < s.used; at += alignment {
+		if r, err := s.record(at); err == nil && r.first {
+			end.durable = at
 			break
 		}
 	}
 	return end
-}
-
-// withoutZeros returns data without the zeros at its end, of which a segment mostly consists.
-func withoutZeros(data []byte) []byte {
-	var zeros [4096]byte
-	for {
-		rest, found := bytes.CutSuffix(data, zeros[:])
-		if !found {
-			return bytes.TrimRight(data, "\x00")
-		}
-		data = rest
-	}
 }

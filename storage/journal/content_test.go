@@ -1,0 +1,96 @@
+package journal
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	"go.etcd.io/raft/v3/raftpb"
+)
+
+// oneEntry returns the directory of a log with an entry, and where that ends in the log's only file.
+func oneEntry(t *testing.T, segmentBytes int64, data []byte) (dir string, end int64) {
+	dir = t.TempDir()
+	j, err := Open(Directory(dir), Options{SegmentBytes: segmentBytes})
+	require.NoError(t, err)
+	require.NoError(t, j.Append(raftpb.HardState{Term: 1}, []raftpb.Entry{{Index: 1, Term: 1, Data: data}}))
+	require.Len(t, j.segments, 1)
+	end = j.offset
+	require.NoError(t, j.Close())
+	return dir, end
+}
+
+// The zeros at the end of an entry look like those of the unused file, wherever the last byte before them is.
+func TestAnEntryThatEndsInZerosIsWhole(t *testing.T) {
+	_, before := oneEntry(t, blockBytes, nil)
+	for text := blockBytes - int(before) - 2*alignment; text <= blockBytes-int(before)+2*alignment; text += 3 {
+		for _, zeros := range []int{0, 1, 2 * alignment, 2 * blockBytes} {
+			data := append(bytes.Repeat([]byte("x"), text), make([]byte, zeros)...)
+			dir, end := oneEntry(t, 5*blockBytes, data)
+			where := fmt.Sprintf("%d bytes and %d zeros", text, zeros)
+			j, err := Open(Directory(dir), Options{})
+			require.NoError(t, err, where)
+			require.Equal(t, end, j.offset, where)
+			entries, err := j.Entries(1, 2, 0)
+			require.NoError(t, err, where)
+			require.True(t, bytes.Equal(data, entries[0].Data), where)
+			require.NoError(t, j.Close())
+		}
+	}
+}
+
+func TestTheZerosOfASegmentAreNotKept(t *testing.T) {
+	dir, end := oneEntry(t, 16*blockBytes, []byte("entry"))
+	l, err := Look(dir)
+	require.NoError(t, err)
+	defer l.Close()
+	var c content
+	require.NoError(t, c.load(l.segments[0].file))
+	require.InDelta(t, end, c.used, alignment)
+	require.Len(t, c.data, blockBytes)
+}
+
+// A byte far behind the last record is found, however many zeros are between them.
+func TestAByteAmongTheZerosIsFound(t *testing.T) {
+	const size = 3*blockBytes + 5
+	for _, at := range []int64{blockBytes - 1, blockBytes, 2*blockBytes - 1, 3 * blockBytes, size - 1} {
+		dir, end := oneEntry(t, size, []byte("entry"))
+		file, err := Directory(dir).Open(segmentName(1))
+		require.NoError(t, err)
+		_, err = file.WriteAt([]byte{1}, at)
+		require.NoError(t, err)
+		require.NoError(t, file.Close())
+		l, err := Look(dir)
+		require.NoError(t, err)
+		require.Equal(t, at+1-end, l.Torn)
+		require.NoError(t, l.Close())
+	}
+}
+
+// A copy that was interrupted leaves a file of any length. What is missing there was acknowledged, unlike a write that a crash interrupts.
+func TestAFileThatEndsWithinARecordIsDamaged(t *testing.T) {
+	dir, end := oneEntry(t, 1<<10, bytes.Repeat([]byte("x"), 43))
+	whole, err := Look(dir)
+	require.NoError(t, err)
+	entry := whole.log.at(1)
+	require.NoError(t, whole.Close())
+	marked, complete := int64(entry.offset+alignment), int64(entry.offset+entry.size)
+	for size := end; size >= 0; size-- {
+		require.NoError(t, os.Truncate(filepath.Join(dir, segmentName(1)), size))
+		l, err := Look(dir)
+		switch {
+		case size >= complete:
+			require.NoError(t, err, "%d bytes", size)
+			require.EqualValues(t, 1, l.Last(), "%d bytes", size)
+		case size >= marked:
+			require.ErrorIs(t, err, ErrDamaged, "%d bytes", size)
+			require.ErrorContains(t, err, "the file ends within a record", "%d bytes", size)
+		default:
+			require.Zero(t, l.Last(), "%d bytes", size)
+		}
+		require.NoError(t, l.Close())
+	}
+}
