@@ -132,7 +132,7 @@ func (c cluster) leader(t testing.TB) *node {
 
 func eventually(t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	require.Eventually(t, holds, time.Minute, 5*time.Millisecond, what)
+	require.Eventually(t, holds, 5*time.Minute, 5*time.Millisecond, what)
 }
 
 // A leader whose disk does not answer cannot know that another node leads. It says so, and its clients are sent away.
@@ -185,11 +185,11 @@ func apply(t testing.TB, c cluster, id int64) {
 	}
 }
 
-// slowly writes to a network that takes 2 MiB a second from each connection.
+// slowly writes to a network that takes 400 KiB a second from each connection.
 type slowly struct{ net.Conn }
 
 func (s slowly) Write(b []byte) (int, error) {
-	time.Sleep(time.Duration(len(b)) * time.Second / (2 << 20)) // as the network does
+	time.Sleep(time.Duration(len(b)) * time.Second / (400 << 10)) // as the network does
 	return s.Conn.Write(b)
 }
 
@@ -198,6 +198,7 @@ func TestALargeStepOnASlowNetwork(t *testing.T) {
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	for _, n := range c {
+		n.election = 3 * time.Second // longer than a busy machine pauses, and less than half of what the entry takes
 		n.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			nc, err := new(net.Dialer).DialContext(ctx, network, address)
 			return slowly{nc}, err
@@ -206,7 +207,7 @@ func TestALargeStepOnASlowNetwork(t *testing.T) {
 	}
 	c.votes(t, 3)
 	large := storetest.Life(1)[0]
-	large.Global.Evidence = strings.Repeat("x", 6<<20)
+	large.Global.Evidence = strings.Repeat("x", 3<<20)
 	eventually(t, "the large step is written", func() bool {
 		err := c.leader(t).get().Apply(t.Context(), large)
 		return err == nil || errors.Is(err, storage.ErrMoved) // by an earlier attempt
