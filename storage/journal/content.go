@@ -48,17 +48,20 @@ func (c *content) record(offset int64) (record, error) {
 	return parse(c.data[offset:])
 }
 
-// cutShort tells whether the file ends within one of the records that follow each other from an offset. No crash leaves that: a file
-// has its whole size before anything is written to it.
+// cutShort tells whether an incomplete append at an offset reaches beyond the end of the file. One that a crash has interrupted does
+// not: a file has its whole size before anything is written to it.
 func (c *content) cutShort(offset int64) bool {
+	if offset >= c.used {
+		return false
+	}
 	for offset < c.used {
 		r, err := c.record(offset)
 		if err != nil {
-			return offset+claimed(c.data[offset:]) > c.size
+			break
 		}
 		offset += int64(r.size)
 	}
-	return false
+	return offset+max(headBytes, claimed(c.data[offset:])) > c.size
 }
 
 // withoutZeros returns data without the zeros at its end.

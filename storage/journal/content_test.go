@@ -71,26 +71,52 @@ func TestAByteAmongTheZerosIsFound(t *testing.T) {
 }
 
 // A copy that was interrupted leaves a file of any length. What is missing there was acknowledged, unlike a write that a crash interrupts.
-func TestAFileThatEndsWithinARecordIsDamaged(t *testing.T) {
-	dir, end := oneEntry(t, 1<<10, bytes.Repeat([]byte("x"), 43))
-	whole, err := Look(dir)
+func TestAFileThatEndsWithinAnAppendIsDamaged(t *testing.T) {
+	dir := t.TempDir()
+	j, err := Open(Directory(dir), Options{SegmentBytes: 1 << 10})
 	require.NoError(t, err)
-	entry := whole.log.at(1)
-	require.NoError(t, whole.Close())
-	marked, complete := int64(entry.offset+alignment), int64(entry.offset+entry.size)
+	// lastAt has the last entry of the log for each size of the second segment that leaves only whole appends.
+	lastAt := map[int64]uint64{}
+	for len(j.segments) == 1 || j.offset < 400 {
+		before := j.Last()
+		text := bytes.Repeat([]byte("x"), 43)
+		require.NoError(t, j.Append(raftpb.HardState{Term: 1}, []raftpb.Entry{{Index: before + 1, Term: 1, Data: text}, {Index: before + 2, Term: 1, Data: text}}))
+		if len(j.segments) == 1 {
+			lastAt[0] = j.Last()
+			continue
+		}
+		last := j.log.at(j.Last())
+		require.EqualValues(t, 2, last.segment)
+		for size := int64(last.offset + last.size); size <= j.offset; size++ { // its padding may be missing
+			lastAt[size] = j.Last()
+		}
+	}
+	end := j.offset
+	require.NoError(t, j.Close())
+
 	for size := end; size >= 0; size-- {
-		require.NoError(t, os.Truncate(filepath.Join(dir, segmentName(1)), size))
+		require.NoError(t, os.Truncate(filepath.Join(dir, segmentName(2)), size))
 		l, err := Look(dir)
-		switch {
-		case size >= complete:
+		if want, whole := lastAt[size]; whole {
 			require.NoError(t, err, "%d bytes", size)
-			require.EqualValues(t, 1, l.Last(), "%d bytes", size)
-		case size >= marked:
+			require.Equal(t, want, l.Last(), "%d bytes", size)
+		} else {
 			require.ErrorIs(t, err, ErrDamaged, "%d bytes", size)
-			require.ErrorContains(t, err, "the file ends within a record", "%d bytes", size)
-		default:
-			require.Zero(t, l.Last(), "%d bytes", size)
+			require.ErrorContains(t, err, "beyond the end of the file", "%d bytes", size)
 		}
 		require.NoError(t, l.Close())
 	}
+}
+
+// A wrong length before the last append is no sign of an incomplete copy.
+func TestAWrongLengthInTheMiddleIsAnUnreadableRecord(t *testing.T) {
+	dir, _ := oneEntry(t, 1<<10, []byte("entry"))
+	j, err := Open(Directory(dir), Options{})
+	require.NoError(t, err)
+	require.NoError(t, j.Append(raftpb.HardState{Term: 1}, []raftpb.Entry{{Index: 2, Term: 1}}))
+	_, err = j.segments[0].file.WriteAt([]byte{0x10}, int64(j.log.at(1).offset)+3)
+	require.NoError(t, err)
+	require.NoError(t, j.Close())
+	_, err = Open(Directory(dir), Options{})
+	require.ErrorContains(t, err, "an unreadable record, though the log continues")
 }

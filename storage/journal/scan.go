@@ -22,6 +22,8 @@ type ending struct {
 	durable int64 // where another append begins in them, which proves that they had been durable; or -1
 }
 
+const endsEarly = "a write reaches beyond the end of the file (the file was copied incompletely, or a length in it is wrong)"
+
 func damaged(s *segment, offset int64, what string) error {
 	return fmt.Errorf("%w: %s, at offset %d of %s", ErrDamaged, what, offset, segmentName(s.number))
 }
@@ -49,6 +51,9 @@ func (s *scan) all() (end ending, err error) {
 			if rest := s.ending(0); i < len(numbers)-1 || rest.durable >= 0 || i == 0 && rest.garbage > maxHead {
 				return end, damaged(next, 0, "the head is unreadable")
 			}
+			if s.cutShort(0) {
+				return end, damaged(next, 0, endsEarly)
+			}
 			j.segments = j.segments[:i]
 			if err := file.Close(); err != nil {
 				return end, err
@@ -61,8 +66,8 @@ func (s *scan) all() (end ending, err error) {
 		if end, err = s.segment(next, i == 0); err != nil {
 			return end, err
 		}
-		if s.cutShort(end.offset) {
-			return end, damaged(next, end.offset, "the file ends within a record, as after an interrupted copy")
+		if end.durable < 0 && s.cutShort(end.offset) {
+			return end, damaged(next, end.offset, endsEarly)
 		}
 	}
 	if end.garbage > 0 && end.durable >= 0 {

@@ -189,7 +189,7 @@ func (c *Config) advise(err error) error {
 	case !errors.Is(err, ErrDamaged):
 		return err
 	case c.Cluster == nil:
-		return fmt.Errorf("%w; restore the directory from a backup, or start with an empty one, which forgets all transactions", err)
+		return fmt.Errorf("%w; restore the directory from a backup (qiao store backup --damaged makes one of what can be read), or start with an empty one, which forgets all transactions", err)
 	}
 	return fmt.Errorf("%w; start this node with an empty directory, while the others run: they replicate the log to it. Do not restore a copy, which lacks what the node has acknowledged since", err)
 }
