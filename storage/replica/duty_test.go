@@ -236,12 +236,12 @@ func TestALeaderWithoutDiskSpaceIsReplaced(t *testing.T) {
 		n.start(c.members()...)
 	}
 	// On a busy machine no other node may take the lead at once: then the full one leads on for a minute.
-	require.Eventually(t, func() bool {
+	eventually(t, "the full node passes the lead on", func() bool {
 		if leader := c.leader(t); leader != c[0] && !passed.heard.Load() {
 			_ = leader.get().Resign(t.Context())
 		}
 		return passed.heard.Load()
-	}, 5*time.Minute, 5*time.Millisecond, "the full node does not pass the lead on")
+	})
 	apply(t, c, 1)
 	eventually(t, "another node leads", func() bool { return c.leader(t) != c[0] })
 }
