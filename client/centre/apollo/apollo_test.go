@@ -98,14 +98,14 @@ func namespaces(t *testing.T, s anyServer) {
 	s.Release("shop", "seata.yml", map[string]string{contentKey: "seata: {client: {tm: {commitRetryCount: 7}}}"})
 	s.Release("shop", "flow.json", map[string]string{contentKey: "[]"})
 	for namespace, want := range map[string]map[string]string{"": items, "seata.yml": {"seata.client.tm.commitRetryCount": "7"}, "other": nil} {
-		settings, err := a.Centre(namespace).Read(t.Context())
+		settings, err := testenv.Answer(t, a.Centre(namespace).Read)
 		require.NoError(t, err)
 		assert.Equal(t, want, settings, namespace)
 	}
-	text, err := a.Centre("flow.json").Text(t.Context())
+	text, err := testenv.Answer(t, a.Centre("flow.json").Text)
 	require.NoError(t, err)
 	assert.Equal(t, "[]", text)
-	_, err = a.Centre("").Text(t.Context())
+	_, err = testenv.Answer(t, a.Centre("").Text)
 	require.ErrorContains(t, err, "name a namespace of another format, such as application.json")
 	_, err = a.Centre("../x").Read(t.Context())
 	require.ErrorContains(t, err, "has letters, digits")
@@ -115,7 +115,7 @@ func accessKey(t *testing.T, s anyServer) {
 	s.Release("keyed", "application", map[string]string{"client.a": "1"})
 	s.AccessKey("keyed", "correct horse")
 	read := func(secret string) error {
-		_, err := open(t, Config{Servers: []string{s.Address()}, AppID: "keyed", Secret: secret}).Centre("").Read(t.Context())
+		_, err := testenv.Answer(t, open(t, Config{Servers: []string{s.Address()}, AppID: "keyed", Secret: secret}).Centre("").Read)
 		return err
 	}
 	require.Eventually(t, func() bool { return read("") != nil }, time.Minute, 20*time.Millisecond, "the server has not heard of the key")

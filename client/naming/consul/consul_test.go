@@ -156,16 +156,16 @@ func accessControl(t *testing.T) {
 	namingtest.AwaitFound(t, client, "10.0.0.1:8091")
 	namingtest.Announce(t, client, "10.0.0.2:8091").AwaitTrouble("Permission denied")
 	for token, want := range map[string]string{"": "a token that has service:read", "wrong": "ACL not found"} {
-		_, err := as(token).Resolve(t.Context())
+		_, err := testenv.Answer(t, as(token).Resolve)
 		require.ErrorContains(t, err, want)
 	}
 	require.NoError(t, n.Stop())
 
 	s.Do(t, http.MethodPut, "kv/seata.properties", root, "client.a=1")
-	settings, err := client.Centre("").Read(t.Context())
+	settings, err := testenv.Answer(t, client.Centre("").Read)
 	require.NoError(t, err)
 	assert.Equal(t, map[string]string{"client.a": "1"}, settings)
-	_, err = server.Centre("").Read(t.Context())
+	_, err = testenv.Answer(t, server.Centre("").Read)
 	require.ErrorContains(t, err, "Permission denied")
 }
 
@@ -182,11 +182,11 @@ func encrypted(t *testing.T) {
 		"HTTP request to an HTTPS server":         {Address: s.Addr()},
 		"certificate signed by unknown authority": {Address: "https://" + s.Addr()},
 	} {
-		_, err := open(t, cfg).Resolve(t.Context())
+		_, err := testenv.Answer(t, open(t, cfg).Resolve)
 		require.ErrorContains(t, err, want)
 	}
 	// Over TLS 1.3 the refusal comes after the handshake, so the request may meet a closed connection instead of it.
-	_, err := open(t, Config{Address: s.Addr(), TLS: a.Source("").Lasting()}).Resolve(t.Context())
+	_, err := testenv.Answer(t, open(t, Config{Address: s.Addr(), TLS: a.Source("").Lasting()}).Resolve)
 	require.Error(t, err)
 	assert.Contains(t, certs.Other{Encrypt: "use TLS", Own: "cert-file"}.Remedy(err), "set cert-file", "%v", err)
 }

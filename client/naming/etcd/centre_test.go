@@ -61,7 +61,7 @@ func TestCentreWithAuthentication(t *testing.T) {
 		require.NoError(t, step())
 	}
 	read := func(password string) (map[string]string, error) {
-		return registry(t, s, func(cfg *etcd.Config) { cfg.Username, cfg.Password = "qiao", password }).Centre("seata.yml").Read(t.Context())
+		return testenv.Answer(t, registry(t, s, func(cfg *etcd.Config) { cfg.Username, cfg.Password = "qiao", password }).Centre("seata.yml").Read)
 	}
 	settings, err := read("secret")
 	require.NoError(t, err)

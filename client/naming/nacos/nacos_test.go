@@ -77,7 +77,7 @@ func TestADisabledNode(t *testing.T) {
 	defer func() { require.NoError(t, r.Close()) }()
 	n := namingtest.Announce(t, r, "10.0.0.1:8091")
 	n.AwaitListed()
-	assert.Empty(t, namingtest.Found(t, r))
+	namingtest.AwaitFound(t, r)
 	require.NoError(t, n.Stop())
 	assert.Contains(t, log.String(), "is it disabled there?")
 	assert.Len(t, s.requests("InstanceRequest"), 2, "it comes and goes once")
@@ -90,7 +90,7 @@ func TestAConnectionIsNeverSilent(t *testing.T) {
 	r, err := New(Config{Servers: []string{s.address}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
-	assert.Empty(t, namingtest.Found(t, r))
+	namingtest.AwaitFound(t, r)
 	require.Eventually(t, func() bool { return len(s.requests("HealthCheckRequest")) > 0 }, time.Minute, 50*time.Millisecond)
 }
 
@@ -115,7 +115,7 @@ func TestTLS(t *testing.T) {
 		r, err := New(Config{Servers: []string{address}, TLS: secure})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, r.Close()) }()
-		_, err = r.Resolve(t.Context())
+		_, err = testenv.Answer(t, r.Resolve)
 		return err
 	}
 	require.ErrorContains(t, try(s.address, authority.Source("").Lasting()), "no coordinator is listed under")

@@ -135,7 +135,7 @@ func users(t *testing.T) {
 		r, err := New(Config{Servers: []string{s.Addr()}, Username: username, Password: password})
 		require.NoError(t, err)
 		defer func() { require.NoError(t, r.Close()) }()
-		_, err = r.Resolve(t.Context())
+		_, err = testenv.Answer(t, r.Resolve)
 		return err
 	}
 	require.Eventually(t, func() bool { // rnacos makes its first user a little after its start

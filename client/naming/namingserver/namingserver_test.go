@@ -5,7 +5,6 @@ package namingserver
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"flag"
 	"log/slog"
 	"net"
@@ -157,9 +156,8 @@ func TestSeveralServers(t *testing.T) {
 	}
 	one.Kill()
 	for range 10 {
-		if found, err := r.Resolve(t.Context()); !errors.Is(err, context.DeadlineExceeded) { // of a busy machine
-			assert.Equal(t, []string{"10.0.0.1:8091"}, found, "%v", err)
-		}
+		found, err := testenv.Answer(t, r.Resolve)
+		assert.Equal(t, []string{"10.0.0.1:8091"}, found, "%v", err)
 	}
 	one.Restart()
 	namingtest.AwaitFound(t, open(t, Config{Servers: []string{one.address}}), "10.0.0.1:8091")
@@ -174,7 +172,7 @@ func TestUsers(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
 	try := func(username, password string) error {
-		_, err := open(t, Config{Servers: []string{s.address}, Username: username, Password: password}).Resolve(t.Context())
+		_, err := testenv.Answer(t, open(t, Config{Servers: []string{s.address}, Username: username, Password: password}).Resolve)
 		return err
 	}
 	require.ErrorContains(t, try("seata", "secret"), "has no user accounts")
@@ -189,12 +187,12 @@ func TestUsers(t *testing.T) {
 
 	r := open(t, Config{Servers: []string{s.address}, Username: "seata", Password: "secret"})
 	for range 3 {
-		_, err = r.Resolve(t.Context())
+		_, err = testenv.Answer(t, r.Resolve)
 		require.ErrorContains(t, err, "no coordinator is listed under")
 	}
 	assert.Equal(t, 1, s.logins)
 	s.logins = 7 // the token has expired
-	_, err = r.Resolve(t.Context())
+	_, err = testenv.Answer(t, r.Resolve)
 	require.ErrorContains(t, err, "no coordinator is listed under")
 	assert.Equal(t, 8, s.logins)
 }
@@ -219,7 +217,7 @@ func TestTLS(t *testing.T) {
 		"sent an HTTP request to an HTTPS server":   {Servers: []string{address}},
 		"server gave HTTP response to HTTPS client": {Servers: []string{strings.TrimPrefix(plain.URL, "http://")}, TLS: trusting},
 	} {
-		_, err := open(t, cfg).Resolve(t.Context())
+		_, err := testenv.Answer(t, open(t, cfg).Resolve)
 		require.ErrorContains(t, err, want)
 	}
 }

@@ -130,7 +130,7 @@ func TestTheNextControlPlaneWithTLSAndToken(t *testing.T) {
 	}, time.Minute, time.Millisecond)
 	assert.Contains(t, seen[false], away)
 	assert.Contains(t, seen[true], "the token is []: give it a token")
-	_, err = open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap}).Resolve(t.Context())
+	_, err = testenv.Answer(t, open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap}).Resolve)
 	assert.ErrorContains(t, err, "give it the type tls in channel_creds")
 }
 

@@ -80,7 +80,7 @@ func TestCentreWithWrongPassword(t *testing.T) {
 	for password, allowed := range map[string]bool{"secret": true, "wrong": false} {
 		r, err := zookeeper.New(zookeeper.Config{Servers: []string{s.Addr()}, Username: "seata", Password: password})
 		require.NoError(t, err)
-		settings, err := r.Centre("").Read(t.Context())
+		settings, err := testenv.Answer(t, r.Centre("").Read)
 		if allowed {
 			require.NoError(t, err)
 			assert.Empty(t, settings)
