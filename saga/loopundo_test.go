@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -73,12 +74,15 @@ func TestUndoingABrokenLoop(t *testing.T) {
 // log, as after a crash.
 type losing struct {
 	sagalog.Store
-	at, writes int
+	at int64
+	// writes counts a write before it is made: the test reads it as soon as the log shows the last one.
+	writes atomic.Int64
 }
 
 func (l *losing) Write(ctx context.Context, b *machine.Batch) error {
+	lost := l.writes.Add(1) == l.at
 	err := l.Store.Write(ctx, b)
-	if l.writes++; err == nil && l.writes == l.at {
+	if err == nil && lost {
 		return fmt.Errorf("%w: the connection broke", sagalog.ErrUnanswered)
 	}
 	return err
@@ -87,7 +91,7 @@ func (l *losing) Write(ctx context.Context, b *machine.Batch) error {
 // A machine that comes to a loop twice runs all of it twice, and undoes all of it,
 // also when it was interrupted at any step.
 func TestALoopInACircle(t *testing.T) {
-	for at := 1; ; at++ {
+	for at := int64(1); ; at++ {
 		store := &losing{Store: sagalog.NewMemory(), at: at}
 		e := openEngine(t, saga.Config{Store: store, Logger: slog.New(slog.DiscardHandler)})
 		var mu sync.Mutex
@@ -139,7 +143,7 @@ func TestALoopInACircle(t *testing.T) {
 		assert.Equal(t, called, takenBack, "write %d", at)
 		assert.Len(t, undone, len(done), "write %d", at)
 		mu.Unlock()
-		if store.writes < at {
+		if store.writes.Load() < at {
 			return
 		}
 	}
