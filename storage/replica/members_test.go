@@ -169,3 +169,12 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 		})
 	}
 }
+
+// The leader works on a copy of the view that Members reads at the same time. A write to their map would end the process.
+func TestNewNamesStayOutOfCopiesOfAView(t *testing.T) {
+	shared := View{named: true, Names: map[uint64]string{1: "a"}, peers: []links.Peer{{Member: links.Member{Name: "b"}, ID: 2}}}
+	own := shared
+	require.Equal(t, []storage.Note{{Kind: noteDirectory, Key: idText(2), Value: "b"}}, own.news("cluster"))
+	require.Equal(t, map[uint64]string{1: "a", 2: "b"}, own.Names)
+	require.Equal(t, map[uint64]string{1: "a"}, shared.Names)
+}

@@ -21,7 +21,7 @@ type Member = links.Member
 type standing struct {
 	mu      sync.Mutex
 	now     quorum.Standing
-	view    View          // the last one
+	view    View          // the last one; look hands out copies that share its maps and slices, so nobody changes those
 	changed chan struct{} // closed when another node leads, or may
 }
 

@@ -72,8 +72,9 @@ func (v *View) members() (all []Member) {
 }
 
 // news are the notes that the log lacks about the nodes. They are written in one entry: a leader that found only some of the
-// members there would remove the others.
+// members there would remove the others. The view has the new names afterwards; its copies, which other goroutines read, do not.
 func (v *View) news(cluster string) (notes []storage.Note) {
+	v.Names = maps.Clone(v.Names)
 	if !v.named {
 		for _, m := range v.Wanted {
 			notes = append(notes, storage.Note{Kind: noteMember, Key: m.Name, Value: v.found(m).Address})
