@@ -131,6 +131,7 @@ func (s *EtcdServer) Start() {
 		"--listen-client-urls=" + s.Endpoint(), "--advertise-client-urls=" + s.Endpoint(),
 		"--listen-peer-urls=" + peers, "--initial-advertise-peer-urls=" + peers, "--initial-cluster=qiao=" + peers,
 		"--heartbeat-interval=20", "--election-timeout=200",
+		"--bcrypt-cost=4", // etcd gives a request five seconds, and a busy machine needs more for a password at the usual cost
 	}, s.options...)...)
 	if runtime.GOARCH != "amd64" {
 		cmd.Env = append(os.Environ(), "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH) // 3.4 wants to be told

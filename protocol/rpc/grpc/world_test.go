@@ -25,7 +25,7 @@ import (
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // patience bounds every wait of a test; it is met only when something is wrong.
-const patience = time.Minute
+const patience = 5 * time.Minute
 
 // world is a server of Carriers whose channels answer GlobalBegin with its name
 // as the XID.
