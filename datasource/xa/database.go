@@ -51,6 +51,8 @@ type database interface {
 	locate(ctx context.Context, s asker) (place, error)
 	// look looks for the session of a place.
 	look(ctx context.Context, s asker, p place) (presence, error)
+	// released tells whether another session may try to finish a branch although the session of its phase one is present.
+	released(ctx context.Context, s asker, n name, p place) (bool, error)
 
 	// open begins the transaction before the branch has a name, if it can; start
 	// when it has one.

@@ -245,3 +245,54 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 		e.clean()
 	})
 }
+
+// MySQL loses a branch that is rolled back in the last moment of its XA PREPARE, and keeps its locks. The moment cannot be prolonged, so
+// the session runs another statement that looks the same to others.
+func TestNoRollbackDuringPrepare(t *testing.T) {
+	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
+	other, f := e.breakable(xa.Config{})
+	var sent atomic.Int32
+	f.set(func(query string, run func() error) error {
+		if strings.HasPrefix(query, "XA ROLLBACK") {
+			sent.Add(1)
+		}
+		return run()
+	})
+	ctx, x := e.global()
+	session, err := e.db.Conn(t.Context())
+	require.NoError(t, err)
+	defer session.Close()
+	tx, err := session.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0 WHERE id = 1")
+	require.NoError(t, err)
+	rollback := func() protocol.BranchStatus {
+		status, _ := other.connector.Resource().Rollback(t.Context(), e.only(x))
+		return status
+	}
+	assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, rollback())
+	assert.Zero(t, sent.Load(), "XA PREPARE may begin at any moment")
+
+	require.NoError(t, tx.Commit())
+	ended := make(chan error, 1)
+	holder, err := e.plain.Begin()
+	require.NoError(t, err)
+	_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 2")
+	require.NoError(t, err)
+	go func() {
+		_, err := session.ExecContext(t.Context(), "UPDATE account SET balance = balance WHERE id = 2 AND 'XA PREPARE' <> ''")
+		ended <- err
+	}()
+	require.Eventually(t, func() bool {
+		n, err := testenv.LockWaits(t.Context(), e.plain)
+		return err == nil && n > 0
+	}, patience, 10*time.Millisecond)
+	assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, rollback())
+	assert.Zero(t, sent.Load(), "XA PREPARE has not ended")
+
+	require.NoError(t, holder.Rollback())
+	require.NoError(t, <-ended)
+	assert.Equal(t, protocol.BranchPhaseTwoRollbacked, rollback())
+	assert.Empty(t, e.inDoubt(x))
+	assert.Equal(t, "100 100 100", e.balances())
+}

@@ -7,6 +7,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -136,6 +137,23 @@ func (d *mysqlDatabase) look(ctx context.Context, s asker, p place) (presence, e
 	}
 	n, err := number(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d)", p.Session)+onPrimary)
 	return presenceOf(n), err
+}
+
+// released: XA PREPARE offers the branch to other sessions a moment before InnoDB lets go of it. If one finishes it in between, the server
+// forgets the branch and InnoDB keeps its locks until a restart. So the branch must be listed, and after that its session must be seen
+// outside of XA PREPARE.
+func (d *mysqlDatabase) released(ctx context.Context, s asker, n name, p place) (bool, error) {
+	if d.attached() {
+		return false, nil
+	}
+	names, err := d.prepared(ctx, s)
+	if err != nil || !slices.Contains(names, n) {
+		return false, err
+	}
+	preparing, err := number(ctx, s, fmt.Sprintf(
+		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND id <> CONNECTION_ID() AND info LIKE '%%XA PREPARE%%')",
+		p.Session)+onPrimary)
+	return preparing == 0, err
 }
 
 func (d *mysqlDatabase) open(context.Context, asker, driver.TxOptions) (bool, error) {

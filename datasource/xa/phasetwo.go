@@ -204,7 +204,7 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 			if err != nil {
 				return err
 			}
-			listed, err := r.finishUnless(ctx, s, n, origin.place, o.commit, where == present && r.db.attached())
+			listed, err := r.finishIfReleased(ctx, s, n, origin.place, o.commit, where)
 			switch {
 			case err == nil || errors.Is(err, errNotFound) && !listed && where == gone && !(k.prepared && r.elsewhere(ctx, s, order)):
 				status = o.done
@@ -269,18 +269,18 @@ func (r *Resource) evict(ctx context.Context, s asker, order rm.Branch, where pr
 	return errHeld
 }
 
-// finishUnless is finish, but only looks when the branch is held: its session
-// may be about to end.
-func (r *Resource) finishUnless(ctx context.Context, s asker, n name, from place, commit, held bool) (listed bool, err error) {
-	if !held {
-		return r.finish(ctx, s, n, from, commit)
+// finishIfReleased ends a prepared branch, unless the session of phase one is present and may still have it. When the branch is not ended
+// or not found, listed tells whether some session has it prepared.
+func (r *Resource) finishIfReleased(ctx context.Context, s asker, n name, from place, commit bool, where presence) (listed bool, err error) {
+	if where == present {
+		released, err := r.db.released(ctx, s, n, from)
+		if err != nil {
+			return false, fmt.Errorf("ask whether the session of phase one has released the branch: %w", err)
+		}
+		if !released {
+			return r.listed(ctx, s, n)
+		}
 	}
-	return r.listed(ctx, s, n)
-}
-
-// finish ends a prepared branch; when it is not found, listed tells whether some
-// session has it prepared.
-func (r *Resource) finish(ctx context.Context, s asker, n name, from place, commit bool) (listed bool, err error) {
 	if err = r.db.finish(ctx, s, n, from, commit); !errors.Is(err, errNotFound) {
 		return false, err
 	}

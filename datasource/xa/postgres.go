@@ -68,6 +68,10 @@ func (d *postgresDatabase) look(ctx context.Context, s asker, p place) (presence
 	return presenceOf(n), err
 }
 
+func (d *postgresDatabase) released(context.Context, asker, name, place) (bool, error) {
+	return true, nil
+}
+
 func (d *postgresDatabase) open(ctx context.Context, s asker, opts driver.TxOptions) (bool, error) {
 	begin := "BEGIN"
 	if opts.Isolation != 0 {
