@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/relay"
 	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 const (
@@ -143,8 +145,10 @@ func (b *bank) survive(t *testing.T, k attempt) {
 	b.settle(t)
 
 	want, status := cmp.Or(k.want, asked(k.commit)), b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
-	if k.timeout < ample && status == protocol.StatusTimeoutRollbacked.String() {
-		want = rolledBack // a slow machine may need longer than that for the whole transfer
+	// A slow machine may need longer than the time-out for the whole transfer. The coordinator may notice that first, or the client.
+	timedOut := status == protocol.StatusTimeoutRollbacked.String() || strings.Contains(answer.Error, tm.ErrTimedOut.Error())
+	if k.timeout < ample && timedOut {
+		want = rolledBack
 	}
 	if k.undecided && victim == b.coordinator && status == protocol.StatusFinished.String() {
 		// The begin was lost, as a transaction without branches may be.
