@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -152,70 +153,74 @@ func TestASlowNetworkHasTimeForLargeMessages(t *testing.T) {
 
 // A node that was frozen may have the same entries sent to it a hundred times.
 func TestWhatWaitsForASlowNodeIsBounded(t *testing.T) {
-	l := New(&fake{log: "L"}, func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }, slog.New(slog.DiscardHandler))
-	k := &link{of: l, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting)}
-	l.links["b"] = k
-	large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Entries: []raftpb.Entry{{Data: make([]byte, maxWaitingBytes/4)}}}}
-	for range 9 {
+	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
+		l := New(&fake{log: "L"}, func(context.Context, string, string) (net.Conn, error) { return nil, net.ErrClosed }, slog.New(slog.DiscardHandler))
+		k := &link{of: l, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting)}
+		l.links["b"] = k
+		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Entries: []raftpb.Entry{{Data: make([]byte, maxWaitingBytes/4)}}}}
+		for range 9 {
+			large.Index++
+			l.Send(large)
+		}
+		require.Len(t, k.waiting, 4)
+		ours, theirs := net.Pipe()
+		written := make(chan error, 1)
+		go func() { written <- k.write(t.Context(), ours) }()
+		in := bufio.NewReader(theirs)
+		for range 4 {
+			_, _, err := readFrame(in)
+			require.NoError(t, err)
+		}
 		large.Index++
 		l.Send(large)
-	}
-	require.Len(t, k.waiting, 4)
-	ours, theirs := net.Pipe()
-	written := make(chan error, 1)
-	go func() { written <- k.write(t.Context(), ours) }()
-	in := bufio.NewReader(theirs)
-	for range 4 {
-		_, _, err := readFrame(in)
+		_, m, err := readFrame(in)
 		require.NoError(t, err)
-	}
-	large.Index++
-	l.Send(large)
-	_, m, err := readFrame(in)
-	require.NoError(t, err)
-	require.Equal(t, large.To, m.To)
-	require.NoError(t, theirs.Close())
-	require.NoError(t, <-written)
-	require.Zero(t, k.bytes.Load())
+		require.Equal(t, large.To, m.To)
+		require.NoError(t, theirs.Close())
+		require.NoError(t, <-written)
+		require.Zero(t, k.bytes.Load())
+	})
 }
 
 // A network of 100 Mbit/s needs three seconds for the largest entry, and a node follows a leader for one that it does not hear.
 func TestHeartbeatsOvertakeALargeEntry(t *testing.T) {
-	node := &fake{log: "L", got: make(chan quorum.Message, 9)}
-	calls := make(chan net.Conn, 1)
-	l := New(node, func(context.Context, string, string) (net.Conn, error) {
+	synctest.Test(t, func(t *testing.T) { // in real time a slow reader could make a write miss its deadline
+		node := &fake{log: "L", got: make(chan quorum.Message, 9)}
+		calls := make(chan net.Conn, 1)
+		l := New(node, func(context.Context, string, string) (net.Conn, error) {
+			ours, theirs := net.Pipe()
+			calls <- theirs
+			return ours, nil
+		}, slog.New(slog.DiscardHandler))
+		defer l.Close()
+		k := &link{of: l, end: func() {}, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting), beats: make(chan quorum.Message, maxBeats)}
+		l.links["b"] = k
 		ours, theirs := net.Pipe()
-		calls <- theirs
-		return ours, nil
-	}, slog.New(slog.DiscardHandler))
-	defer l.Close()
-	k := &link{of: l, end: func() {}, peer: Peer{ID: 2}, waiting: make(chan quorum.Message, maxWaiting), beats: make(chan quorum.Message, maxBeats)}
-	l.links["b"] = k
-	ours, theirs := net.Pipe()
-	written := make(chan error, 1)
-	go func() { written <- k.write(t.Context(), ours) }()
-	large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Index: 7, Entries: []raftpb.Entry{{Data: make([]byte, 3*togetherBytes)}}}}
-	l.Send(large)
-	aside := <-calls // nobody reads the entry yet
-	_, err := bufio.NewReader(aside).ReadSlice('\n')
-	require.NoError(t, err)
-	require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L"}))
-	beats, in := bufio.NewReader(aside), bufio.NewReader(theirs)
-	for range 3 {
-		l.Send(quorum.Message{Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2}})
-		_, m, err := readFrame(beats)
+		written := make(chan error, 1)
+		go func() { written <- k.write(t.Context(), ours) }()
+		large := quorum.Message{Message: raftpb.Message{Type: raftpb.MsgApp, From: 1, To: 2, Index: 7, Entries: []raftpb.Entry{{Data: make([]byte, 3*togetherBytes)}}}}
+		l.Send(large)
+		aside := <-calls // nobody reads the entry yet
+		_, err := bufio.NewReader(aside).ReadSlice('\n')
 		require.NoError(t, err)
-		require.Equal(t, raftpb.MsgHeartbeat, m.Type)
-		l.Send(large) // as Raft's library does when the heartbeat is answered
-	}
-	next := large
-	next.Index++
-	l.Send(next)
-	for _, want := range []uint64{large.Index, next.Index} {
-		_, m, err := readFrame(in)
-		require.NoError(t, err)
-		require.Equal(t, want, m.Index)
-	}
-	require.NoError(t, theirs.Close())
-	require.NoError(t, <-written)
+		require.NoError(t, writeHello(aside, "", &Hello{Member: Member{Name: "b"}, Cluster: "shop", ID: 2, Log: "L"}))
+		beats, in := bufio.NewReader(aside), bufio.NewReader(theirs)
+		for range 3 {
+			l.Send(quorum.Message{Message: raftpb.Message{Type: raftpb.MsgHeartbeat, From: 1, To: 2}})
+			_, m, err := readFrame(beats)
+			require.NoError(t, err)
+			require.Equal(t, raftpb.MsgHeartbeat, m.Type)
+			l.Send(large) // as Raft's library does when the heartbeat is answered
+		}
+		next := large
+		next.Index++
+		l.Send(next)
+		for _, want := range []uint64{large.Index, next.Index} {
+			_, m, err := readFrame(in)
+			require.NoError(t, err)
+			require.Equal(t, want, m.Index)
+		}
+		require.NoError(t, theirs.Close())
+		require.NoError(t, <-written)
+	})
 }
