@@ -168,3 +168,16 @@ func TestReadingOnAReplica(t *testing.T) {
 		own.clean()
 	}))
 }
+
+// The session of phase one is still on a server that has become read-only. That the branch is not listed there does not end the orders.
+func TestAFormerPrimaryStillHasTheSession(t *testing.T) {
+	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
+	ctx, x := e.global()
+	tx, err := e.db.BeginTx(ctx, nil)
+	require.NoError(t, err)
+	e.inner = replica{e.inner}
+	status, err := e.again(xa.Config{}).connector.Resource().Rollback(t.Context(), e.only(x))
+	require.NoError(t, tx.Rollback())
+	require.ErrorContains(t, err, "it is not the primary")
+	require.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
+}

@@ -3,6 +3,8 @@ package xa_test
 import (
 	"context"
 	"database/sql/driver"
+	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -250,11 +252,15 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 // the session runs another statement that looks the same to others.
 func TestNoRollbackDuringPrepare(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
+	var queries []string
+	e.inner = overheard{e.inner, func(query string) { queries = append(queries, query) }}
 	other, f := e.breakable(xa.Config{})
 	var sent atomic.Int32
 	f.set(func(query string, run func() error) error {
 		if strings.HasPrefix(query, "XA ROLLBACK") {
 			sent.Add(1)
+			listed := slices.Index(queries, "XA RECOVER")
+			assert.True(t, listed >= 0 && strings.Contains(strings.Join(queries[listed:], ";"), "LOCATE"), "the list comes first: %q", queries)
 		}
 		return run()
 	})
@@ -267,6 +273,7 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0 WHERE id = 1")
 	require.NoError(t, err)
 	rollback := func() protocol.BranchStatus {
+		queries = nil
 		status, _ := other.connector.Resource().Rollback(t.Context(), e.only(x))
 		return status
 	}
@@ -279,8 +286,9 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	require.NoError(t, err)
 	_, err = holder.Exec("UPDATE account SET balance = 1 WHERE id = 2")
 	require.NoError(t, err)
+	prepare := fmt.Sprintf("XA PREPARE X'%x',X'%x',9752", x, fmt.Sprint("-", e.only(x).ID))
 	go func() {
-		_, err := session.ExecContext(t.Context(), "UPDATE account SET balance = balance WHERE id = 2 AND 'XA PREPARE' <> ''")
+		_, err := session.ExecContext(t.Context(), "UPDATE account SET balance = balance /* "+prepare+" */ WHERE id = 2")
 		ended <- err
 	}()
 	require.Eventually(t, func() bool {
@@ -295,4 +303,28 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	assert.Equal(t, protocol.BranchPhaseTwoRollbacked, rollback())
 	assert.Empty(t, e.inDoubt(x))
 	assert.Equal(t, "100 100 100", e.balances())
+}
+
+// overheard is a connector that shows each query to a function.
+type overheard struct {
+	driver.Connector
+	hear func(query string)
+}
+
+func (o overheard) Connect(ctx context.Context) (driver.Conn, error) {
+	c, err := o.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return overheardConn{c.(modernConn), o.hear}, nil
+}
+
+type overheardConn struct {
+	modernConn
+	hear func(query string)
+}
+
+func (c overheardConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	c.hear(query)
+	return c.modernConn.QueryContext(ctx, query, args)
 }

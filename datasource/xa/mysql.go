@@ -147,12 +147,19 @@ func (d *mysqlDatabase) released(ctx context.Context, s asker, n name, p place) 
 		return false, nil
 	}
 	names, err := d.prepared(ctx, s)
-	if err != nil || !slices.Contains(names, n) {
+	if err != nil {
 		return false, err
 	}
+	if !slices.Contains(names, n) {
+		if !p.ReadOnly { // what a former primary does not list says nothing
+			err = d.takesWrites(ctx, s)
+		}
+		return false, err
+	}
+	// The statement is in hexadecimal, so that this query does not find itself.
 	preparing, err := number(ctx, s, fmt.Sprintf(
-		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND id <> CONNECTION_ID() AND info LIKE '%%XA PREPARE%%')",
-		p.Session)+onPrimary)
+		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND LOCATE(X'%x', info) > 0)",
+		p.Session, "XA PREPARE "+n.text(schema.MySQL))+onPrimary)
 	return preparing == 0, err
 }
 

@@ -21,7 +21,7 @@ var (
 	// errRunning: phase one of the branch goes on in this process.
 	errRunning = errors.New("phase one of the branch is still running")
 	// errHeld: the session that prepared the branch lives on, elsewhere.
-	errHeld = errors.New("the branch is prepared on a session that is still open, and only that session can finish it")
+	errHeld = errors.New("the branch is prepared on a session that is still open, and only that session can finish it for now")
 )
 
 // Times of phase two.
