@@ -4,6 +4,7 @@ package sidebyside
 
 import (
 	"database/sql"
+	"regexp"
 	"strings"
 	"time"
 
@@ -67,7 +68,7 @@ func (w *world) resource() string {
 // the client is told that the transaction is committed. Here the decision stands that
 // was first, and nothing can take back what the client was told. On a busy machine Java may be
 // first after all; or it gives its own orders before this coordinator reads that its decision was
-// overwritten. Then half of the transaction stays, and the log names it for an operator.
+// overwritten, and may even have removed the transaction by then. Then half of the transaction stays, and the log names it for an operator.
 func (w *world) overtaken(java, ours *side) {
 	w.run("a commit of Java's that the time-out overtakes", func() {
 		before, other := w.money(7), w.money(8)
@@ -88,7 +89,9 @@ func (w *world) overtaken(java, ours *side) {
 		change := w.money(7) - before
 		require.Contains(w.t, []int64{0, 1}, change)
 		if w.money(8)-other != change {
-			require.Regexp(w.t, "another coordinator overwrote a decision.* xid="+x, w.ours.Log(), "half of the transaction is there")
+			named := regexp.MustCompile("another coordinator (overwrote a decision|removed a transaction that had timed out).* xid=" + x)
+			require.Eventually(w.t, func() bool { return named.MatchString(w.ours.Log()) }, patience, 20*time.Millisecond,
+				"half of the transaction is there, and the log does not name it")
 		}
 	})
 }

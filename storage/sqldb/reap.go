@@ -53,6 +53,13 @@ func (s *Store) buryRemoved(ctx context.Context) error {
 		ids[i] = e.id
 	}
 	known := slices.DeleteFunc(gone, func(e ended) bool { return e.Outcome == protocol.StatusUnKnown })
+	// Java may have finished the rollback, or a commit that overwrote it. The tables look the same afterwards.
+	for _, e := range known {
+		if e.Outcome == protocol.StatusTimeoutRollbacked {
+			s.logger.Warn("another coordinator removed a transaction that had timed out; if its client was told that it is committed, "+
+				"some of its branches may be committed and others rolled back: check their data", "xid", e.xid)
+		}
+	}
 	return wrap("write the tombstones of removed transactions", s.inTransaction(ctx, func(tx *sql.Tx) error {
 		w := s.newChangeWriter(ctx, tx)
 		w.remove("qiao_global", "transaction_id", ids)
