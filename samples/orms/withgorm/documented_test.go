@@ -183,7 +183,7 @@ var scopes = []call{
 	{Name: "Locking with Preload", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var c Customer
 		return nil, db.WithContext(ctx).Transaction(func(tx *gorm.DB) error {
-			return tx.Clauses(clause.Locking{Strength: "UPDATE"}).Preload("Orders").Preload("Tags").First(&c, 1).Error
+			return tx.Clauses(clause.Locking{Strength: "UPDATE"}).Preload("Orders", byKey).Preload("Tags", byKey).First(&c, 1).Error
 		})
 	}},
 	{Name: "Update while reading", On: servers, Do: func(ctx context.Context, db *gorm.DB) (any, error) {

@@ -113,7 +113,7 @@ var documents = []call{
 	}},
 	{Name: "Save of everything", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var d document
-		err := db.WithContext(ctx).Preload(clause.Associations).First(&d, "id = ?", "a").Error
+		err := db.WithContext(ctx).Preload(clause.Associations, byKey).First(&d, "id = ?", "a").Error
 		d.Content, d.Score, d.Labels["y"], d.Printed = nil, nil, "z", sql.NullTime{}
 		d.Parts = append(d.Parts, part{Number: 3, Text: "three"})
 		d.Comments[0].Text = "better"

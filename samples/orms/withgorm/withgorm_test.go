@@ -171,18 +171,18 @@ var associations = []call{
 	}},
 	{Name: "Preload", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var all []Customer
-		return &all, db.WithContext(ctx).Preload("Orders").Preload("Tags").Joins("Profile").Order("customers.id").Find(&all).Error
+		return &all, db.WithContext(ctx).Preload("Orders", byKey).Preload("Tags", byKey).Joins("Profile").Order("customers.id").Find(&all).Error
 	}},
 	{Name: "Save with associations", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var c Customer
-		err := db.WithContext(ctx).Preload(clause.Associations).First(&c, 1).Error
+		err := db.WithContext(ctx).Preload(clause.Associations, byKey).First(&c, 1).Error
 		c.Orders = append(c.Orders, Order{Product: "one more"})
 		c.Profile.Language = "de"
 		return nil, errors.Join(err, db.WithContext(ctx).Save(&c).Error)
 	}},
 	{Name: "FullSaveAssociations", Do: func(ctx context.Context, db *gorm.DB) (any, error) {
 		var c Customer
-		err := db.WithContext(ctx).Preload(clause.Associations).First(&c, 1).Error
+		err := db.WithContext(ctx).Preload(clause.Associations, byKey).First(&c, 1).Error
 		c.Orders[0].Price, c.Profile.Language = 1, "it"
 		return nil, errors.Join(err, db.WithContext(ctx).Session(&gorm.Session{FullSaveAssociations: true}).Save(&c).Error)
 	}},
@@ -308,3 +308,7 @@ var transactions = []call{
 		return &c, errors.Join(db.Create(&c).Error, db.Model(&c).Update("visits", 1).Error)
 	}},
 }
+
+// byKey orders what is preloaded. Where PostgreSQL puts a changed row depends on what other sessions do meanwhile, so two databases with
+// the same rows may return them in different orders.
+func byKey(db *gorm.DB) *gorm.DB { return db.Order(clause.OrderByColumn{Column: clause.PrimaryColumn}) }
