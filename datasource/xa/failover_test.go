@@ -93,31 +93,44 @@ func TestAFormerPrimaryPrepares(t *testing.T) {
 	}))
 }
 
-// splitting is a connector through a proxy that sends reads to a replica, unless they lock rows.
-type splitting struct{ driver.Connector }
+// rewriting is a connector whose queries pass through a function on their way to the server.
+type rewriting struct {
+	driver.Connector
+	rewrite func(query string) string
+}
 
-func (p splitting) Connect(ctx context.Context) (driver.Conn, error) {
-	c, err := p.Connector.Connect(ctx)
+func (r rewriting) Connect(ctx context.Context) (driver.Conn, error) {
+	c, err := r.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return splitConn{c.(modernConn)}, nil
+	return rewritingConn{c.(modernConn), r.rewrite}, nil
 }
 
-type splitConn struct{ modernConn }
+type rewritingConn struct {
+	modernConn
+	rewrite func(query string) string
+}
 
-func (c splitConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	query = strings.ReplaceAll(query, "@@log_bin", "1")
-	if strings.HasPrefix(query, "SELECT") && !strings.HasSuffix(query, "FOR UPDATE") {
-		query = strings.NewReplacer("@@read_only", "1", "@@hostname", "'replica'", "CONNECTION_ID()", "1", "WHERE id = ", "WHERE id = -").Replace(query)
-	}
-	return c.modernConn.QueryContext(ctx, query, args)
+func (c rewritingConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	return c.modernConn.QueryContext(ctx, c.rewrite(query), args)
+}
+
+// splitting is a connector through a proxy that sends reads to a replica, unless they lock rows.
+func splitting(c driver.Connector) driver.Connector {
+	return rewriting{c, func(query string) string {
+		query = strings.ReplaceAll(query, "@@log_bin", "1")
+		if strings.HasPrefix(query, "SELECT") && !strings.HasSuffix(query, "FOR UPDATE") {
+			query = strings.NewReplacer("@@read_only", "1", "@@hostname", "'replica'", "CONNECTION_ID()", "1", "WHERE id = ", "WHERE id = -").Replace(query)
+		}
+		return query
+	}}
 }
 
 // What XA asks about the server and its sessions is answered by the primary.
 func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		e.inner = splitting{e.inner}
+		e.inner = splitting(e.inner)
 		own, other := e.again(xa.Config{}), e.again(xa.Config{})
 		ctx, x := own.global()
 		own.change(ctx, 1, 5)
@@ -137,26 +150,14 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 }
 
 // replica is a connector to a server that takes no writes.
-type replica struct{ driver.Connector }
-
-func (r replica) Connect(ctx context.Context) (driver.Conn, error) {
-	c, err := r.Connector.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return replicaConn{c.(modernConn)}, nil
-}
-
-type replicaConn struct{ modernConn }
-
-func (c replicaConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.modernConn.QueryContext(ctx, strings.NewReplacer("@@read_only", "1", "@@log_bin", "1").Replace(query), args)
+func replica(c driver.Connector) driver.Connector {
+	return rewriting{c, strings.NewReplacer("@@read_only", "1", "@@log_bin", "1").Replace}
 }
 
 // What only reads may also have a branch on a replica. The server is then no former primary.
 func TestReadingOnAReplica(t *testing.T) {
 	testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-		e.inner = replica{e.inner}
+		e.inner = replica(e.inner)
 		own := e.again(xa.Config{})
 		ctx, x := own.global()
 		tx, err := own.db.BeginTx(ctx, nil)
@@ -175,7 +176,7 @@ func TestAFormerPrimaryStillHasTheSession(t *testing.T) {
 	ctx, x := e.global()
 	tx, err := e.db.BeginTx(ctx, nil)
 	require.NoError(t, err)
-	e.inner = replica{e.inner}
+	e.inner = replica(e.inner)
 	status, err := e.again(xa.Config{}).connector.Resource().Rollback(t.Context(), e.only(x))
 	require.NoError(t, tx.Rollback())
 	require.ErrorContains(t, err, "it is not the primary")

@@ -72,15 +72,20 @@ func TestSessionsThatTheServerKeeps(t *testing.T) {
 func TestLostCommit(t *testing.T) {
 	for _, replaced := range []bool{false, true} {
 		testenv.Together(t, partsOnMySQL(testenv.MySQLServers(), xa.Config{}, func(t *testing.T, e *env) {
-			server := &named{Connector: unplugged(t, e.inner)}
-			e.inner = server
+			var renamed atomic.Bool
+			e.inner = rewriting{unplugged(t, e.inner), func(query string) string {
+				if renamed.Load() {
+					return strings.ReplaceAll(query, "@@hostname", "'another'")
+				}
+				return query
+			}}
 			broken, f := e.breakable(xa.Config{Hold: time.Second})
 			ctx, x := broken.global()
 			broken.change(ctx, 1, 5)
 			f.set(func(query string, run func() error) error {
 				err := run()
 				if err == nil && strings.HasPrefix(query, "XA COMMIT") {
-					server.replaced.Store(replaced)
+					renamed.Store(replaced)
 					return errBroke
 				}
 				return err
@@ -96,32 +101,6 @@ func TestLostCommit(t *testing.T) {
 			assert.Equal(t, "105 100 100", e.balances())
 		}))
 	}
-}
-
-// named is a connector whose server has another name once it is replaced.
-type named struct {
-	driver.Connector
-	replaced atomic.Bool
-}
-
-func (n *named) Connect(ctx context.Context) (driver.Conn, error) {
-	c, err := n.Connector.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return namedConn{c.(modernConn), n}, nil
-}
-
-type namedConn struct {
-	modernConn
-	server *named
-}
-
-func (c namedConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	if c.server.replaced.Load() {
-		query = strings.ReplaceAll(query, "@@hostname", "'another'")
-	}
-	return c.modernConn.QueryContext(ctx, query, args)
 }
 
 // A connection is closed with a branch open, while the branch is told to roll back.
@@ -253,7 +232,10 @@ func TestRollbackDoesNotWaitForReaders(t *testing.T) {
 func TestNoRollbackDuringPrepare(t *testing.T) {
 	e := openMySQL(t, testenv.MySQLServer{Name: "MySQL", Database: testenv.MySQL}, xa.Config{})
 	var queries []string
-	e.inner = overheard{e.inner, func(query string) { queries = append(queries, query) }}
+	e.inner = rewriting{e.inner, func(query string) string {
+		queries = append(queries, query)
+		return query
+	}}
 	other, f := e.breakable(xa.Config{})
 	var sent atomic.Int32
 	f.set(func(query string, run func() error) error {
@@ -303,28 +285,4 @@ func TestNoRollbackDuringPrepare(t *testing.T) {
 	assert.Equal(t, protocol.BranchPhaseTwoRollbacked, rollback())
 	assert.Empty(t, e.inDoubt(x))
 	assert.Equal(t, "100 100 100", e.balances())
-}
-
-// overheard is a connector that shows each query to a function.
-type overheard struct {
-	driver.Connector
-	hear func(query string)
-}
-
-func (o overheard) Connect(ctx context.Context) (driver.Conn, error) {
-	c, err := o.Connector.Connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return overheardConn{c.(modernConn), o.hear}, nil
-}
-
-type overheardConn struct {
-	modernConn
-	hear func(query string)
-}
-
-func (c overheardConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	c.hear(query)
-	return c.modernConn.QueryContext(ctx, query, args)
 }

@@ -159,7 +159,7 @@ func (d *mysqlDatabase) released(ctx context.Context, s asker, n name, p place) 
 	// The statement is in hexadecimal, so that this query does not find itself.
 	preparing, err := number(ctx, s, fmt.Sprintf(
 		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND LOCATE(X'%x', info) > 0)",
-		p.Session, "XA PREPARE "+n.text(schema.MySQL))+onPrimary)
+		p.Session, prepareStatement(n))+onPrimary)
 	return preparing == 0, err
 }
 
@@ -182,13 +182,16 @@ func (d *mysqlDatabase) start(ctx context.Context, s asker, n name, opts driver.
 	return s.exec(ctx, "XA START "+n.text(schema.MySQL))
 }
 
+// prepareStatement is what prepare sends, and what released looks for in the list of sessions.
+func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQL) }
+
 // prepare never gets readOnly: the server prepares what wrote nothing, too. It also prepares what began before it was made read-only,
 // unlike COMMIT, and then the new primary may not have the branch.
 func (d *mysqlDatabase) prepare(ctx context.Context, s asker, n name, at *place) (preparation, error) {
 	if err := s.exec(ctx, "XA END "+n.text(schema.MySQL)); err != nil {
 		return refused, err
 	}
-	err := s.exec(ctx, "XA PREPARE "+n.text(schema.MySQL))
+	err := s.exec(ctx, prepareStatement(n))
 	switch {
 	case err == nil:
 		if err = d.takesWrites(ctx, s); err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {

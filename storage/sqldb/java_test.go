@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -365,11 +363,9 @@ func TestADecisionThatJavaOverwritesStands(t *testing.T) {
 // one that Java decided is unknown, as it is to Java. Nothing of them is left.
 func TestWhatJavaFinishedAndRemovedAnswers(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		log, err := os.Create(filepath.Join(t.TempDir(), "log")) // the store's own goroutines write to it, too
-		require.NoError(t, err)
-		t.Cleanup(func() { require.NoError(t, log.Close()) })
-		cfg.Logger = slog.New(slog.NewTextHandler(log, nil))
-		s := open(t, cfg)
+		var log bytes.Buffer
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		s := quiet(t, cfg)
 		java := asJava{t, s}
 		xids := make(map[string]protocol.GlobalStatus)
 		for i, c := range []struct{ decided, outcome protocol.GlobalStatus }{
@@ -397,10 +393,8 @@ func TestWhatJavaFinishedAndRemovedAnswers(t *testing.T) {
 		require.Empty(t, ids(t, s.db, "SELECT transaction_id FROM qiao_global"))
 		require.Empty(t, ids(t, s.db, "SELECT branch_id FROM qiao_branch"))
 		require.EqualValues(t, 3, s.Stats().Tombstones)
-		text, err := os.ReadFile(log.Name())
-		require.NoError(t, err)
 		for x, outcome := range xids { // a commit of Java's may have overtaken the time-out
-			require.Equal(t, outcome == protocol.StatusTimeoutRollbacked, strings.Contains(string(text), "check their data\" xid="+x), "%s", text)
+			require.Equal(t, outcome == protocol.StatusTimeoutRollbacked, strings.Contains(log.String(), "check their data\" xid="+x), "%s", &log)
 		}
 	})
 }
