@@ -45,21 +45,22 @@ func (w *world) killed(dying, other *side, kill func()) {
 	for account := range 6 {
 		before = append(before, w.money(10+account))
 	}
-	open := func(account int, timeout time.Duration) string {
-		x := dying.begin(timeout)
+	open := func(account int) string {
+		x := dying.begin()
 		require.Empty(w.t, dying.add(x, 10+account, 1).Error)
 		require.Empty(w.t, other.add(x, 10+account, 1).Error)
 		return x
 	}
-	toCommit, toRollBack := open(0, ample), open(1, ample)
-	late, decided := open(2, 8*time.Second), open(3, ample)
-	confirmed, cancelled := open(4, ample), open(5, ample)
-	tried := dying.begin(ample)
+	toCommit, toRollBack := open(0), open(1)
+	late, decided := open(2), open(3)
+	confirmed, cancelled := open(4), open(5)
+	tried := dying.begin()
 	for _, x := range []string{confirmed, cancelled, tried} {
 		dying.try(x)
 	}
 	require.Equal(w.t, "Committed", dying.decide(decided, "commit"))
 	kill()
+	w.expire(late)
 	require.Equal(w.t, "Committed", other.decide(toCommit, "commit"))
 	require.Equal(w.t, "Rollbacked", other.decide(tried, "rollback"))
 	require.Contains(w.t, []string{"Committed", "Committing"}, other.decide(confirmed, "commit"))

@@ -42,7 +42,7 @@ func (w *world) waiting(n int) {
 func (w *world) lateBranch(java, ours *side) {
 	w.run("a branch that Java registers after the end", func() {
 		before := w.money(6)
-		x := ours.begin(ample)
+		x := ours.begin()
 		row := "^^^account^^^6"
 		resource := w.resource()
 		tx := w.hold(`INSERT INTO lock_table (row_key,xid,branch_id,resource_id,table_name,pk) VALUES (?,'nobody',1,?,'account','6')`, resource+row, resource)
@@ -72,7 +72,7 @@ func (w *world) resource() string {
 func (w *world) overtaken(java, ours *side) {
 	w.run("a commit of Java's that the time-out overtakes", func() {
 		before, other := w.money(7), w.money(8)
-		x := ours.begin(ample)
+		x := ours.begin()
 		require.Empty(w.t, java.add(x, 7, 1).Error)
 		require.Empty(w.t, ours.add(x, 8, 1).Error)
 		tx := w.hold("UPDATE lock_table SET pk=pk WHERE row_key=?", w.resource()+"^^^account^^^7")

@@ -217,8 +217,8 @@ func (s *side) must(c javapeer.Command) javapeer.Answer {
 	return a
 }
 
-func (s *side) begin(timeout time.Duration) string {
-	return s.must(javapeer.Command{"op": "begin", "name": "side by side", "timeout": timeout.Milliseconds()}).XID
+func (s *side) begin() string {
+	return s.must(javapeer.Command{"op": "begin", "name": "side by side", "timeout": ample.Milliseconds()}).XID
 }
 
 // add changes a row in a branch that it registers with its coordinator.

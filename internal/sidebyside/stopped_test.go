@@ -13,7 +13,7 @@ import (
 // by nobody here. Java cannot read the status of a stopped transaction, so that is none that it finds.
 func (w *world) stop(java, ours *side) (x string) {
 	w.run("an operator stops a rollback", func() {
-		x = ours.begin(ample)
+		x = ours.begin()
 		require.Empty(w.t, java.add(x, 9, 1).Error)
 		w.exec(w.books, "UPDATE undo_log SET context = REPLACE(context, 'jackson', 'kryo') WHERE xid = ?", x)
 		require.Equal(w.t, "RollbackRetrying", ours.decide(x, "rollback"))

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -76,7 +75,7 @@ func (w *world) everyWay(java, ours *side) {
 			for _, decision := range []string{"commit", "rollback"} {
 				w.run(fmt.Sprintf("begun on %s, %s on %s", home.name, decision, decider.name), func() {
 					one, two := w.money(1), w.money(2)
-					x := home.begin(ample)
+					x := home.begin()
 					require.Empty(w.t, java.add(x, 1, 5).Error)
 					require.Empty(w.t, ours.add(x, 2, 5).Error)
 					require.Empty(w.t, ours.add(x, 1, 5).Error)
@@ -116,7 +115,7 @@ func (w *world) conflicts(java, ours *side) {
 	for _, c := range []struct{ holder, other *side }{{java, ours}, {ours, java}} {
 		w.run("a row locked on "+c.holder.name, func() {
 			before := w.money(3)
-			x, y := c.holder.begin(ample), c.other.begin(ample)
+			x, y := c.holder.begin(), c.other.begin()
 			require.Empty(w.t, c.holder.add(x, 3, 1).Error)
 			require.Contains(w.t, c.other.add(y, 3, 1).Error, "LockConflict")
 			require.Contains(w.t, []string{"Committed"}, c.other.decide(x, "commit"))
@@ -137,7 +136,7 @@ func (w *world) longKeys(java, ours *side) {
 		w.exec(w.books, "INSERT INTO named VALUES (?, 0)", key)
 		update := "UPDATE named SET money = money + 1 WHERE id = '" + key + "'"
 		for _, c := range []struct{ holder, other *side }{{java, ours}, {ours, java}} {
-			x, y := c.holder.begin(ample), c.other.begin(ample)
+			x, y := c.holder.begin(), c.other.begin()
 			require.Empty(w.t, c.holder.change(x, update).Error)
 			require.Contains(w.t, c.other.change(y, update).Error, "LockConflict")
 			require.Equal(w.t, "Rollbacked", c.other.decide(x, "rollback"))
@@ -154,10 +153,12 @@ func (w *world) longKeys(java, ours *side) {
 func (w *world) timeOuts(java, ours *side) {
 	w.run("out of time", func() {
 		before := w.money(4)
-		onJava, onOurs := java.begin(15*time.Second), ours.begin(15*time.Second)
+		onJava, onOurs := java.begin(), ours.begin()
 		require.Empty(w.t, ours.add(onJava, 4, 1).Error)
 		require.Empty(w.t, java.add(onOurs, 5, 1).Error)
 		tried := []int64{java.try(onJava), ours.try(onOurs)}
+		w.expire(onJava)
+		w.expire(onOurs)
 		w.settled(onJava)
 		w.settled(onOurs)
 		require.Equal(w.t, before, w.money(4))

@@ -157,6 +157,15 @@ func (w *world) settled(x string) {
 	}, patience, 20*time.Millisecond, "%s does not settle", x)
 }
 
+// expire moves the deadline of an open transaction to this moment. A short time-out from the
+// beginning could pass on a busy machine before the test has registered its branches.
+func (w *world) expire(x string) {
+	w.t.Helper()
+	now := time.Now().UnixMilli()
+	w.exec(w.store, placeholders(w.store, "UPDATE global_table SET timeout=?-begin_time WHERE xid=?"), now, x)
+	w.exec(w.store, placeholders(w.store, "UPDATE qiao_global SET due_at=? WHERE xid=?"), now, x)
+}
+
 func (w *world) money(account int) int64 {
 	w.t.Helper()
 	return w.number(w.books, "SELECT money FROM account WHERE id=?", account)
