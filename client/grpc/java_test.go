@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -49,10 +48,7 @@ func startTogether(t *testing.T) *together {
 		Classpath: compileJava(t), Main: "qiao.Rpc", Args: []string{"java-service"},
 		Options: []string{"-Dservice.default.grouplist=" + coordinator},
 	})
-	cfg, err := mysql.ParseDSN(dsn)
-	require.NoError(t, err)
-	url := fmt.Sprintf("jdbc:mysql://%s/%s?user=%s&password=%s&allowPublicKeyRetrieval=true&useSSL=false", cfg.Addr, cfg.DBName, cfg.User, cfg.Passwd)
-	w.javaAt = fmt.Sprintf("127.0.0.1:%d", w.java.Must(javapeer.Command{"op": "serve", "url": url}).Port)
+	w.javaAt = fmt.Sprintf("127.0.0.1:%d", w.java.Must(javapeer.Command{"op": "serve", "url": testenv.JDBC(t, dsn)}).Port)
 	return w
 }
 

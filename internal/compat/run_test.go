@@ -70,11 +70,12 @@ func merging(on bool) []string {
 
 func newRun(t *testing.T, version string, tc coordinator) *run {
 	r := &run{t: t, version: version, tc: tc, app: "orders-" + version}
-	cfg, err := mysql.ParseDSN(testenv.MariaDB(t))
+	dsn := testenv.MariaDB(t)
+	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
 	cfg.MultiStatements = true
 	r.resource = fmt.Sprintf("jdbc:mysql://%s/%s", cfg.Addr, cfg.DBName)
-	r.url = fmt.Sprintf("%s?user=%s&password=%s&useSSL=false&allowPublicKeyRetrieval=true", r.resource, cfg.User, cfg.Passwd)
+	r.url = testenv.JDBC(t, dsn)
 	connector, err := mysql.NewConnector(cfg)
 	require.NoError(t, err)
 	r.db = sql.OpenDB(connector)

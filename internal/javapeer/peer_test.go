@@ -96,8 +96,7 @@ CREATE TABLE tcc_fence_log (
 CREATE TABLE account (id BIGINT PRIMARY KEY AUTO_INCREMENT, owner VARCHAR(20), money BIGINT NOT NULL);
 INSERT INTO account (owner, money) VALUES ('ann', 100), ('bob', 100);`)
 	require.NoError(t, err)
-	return fmt.Sprintf("jdbc:mysql://%s/%s?user=%s&password=%s&useSSL=false&allowPublicKeyRetrieval=true",
-		cfg.Addr, cfg.DBName, cfg.User, cfg.Passwd), db
+	return testenv.JDBC(t, dsn), db
 }
 
 func accounts(t *testing.T, db *sql.DB) map[string]int {

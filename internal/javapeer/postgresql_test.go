@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"net/url"
 	"strings"
 	"testing"
 
@@ -33,10 +32,7 @@ func typedRow(id int) string {
 // call it and a handle without any transaction.
 func postgreSQL(t *testing.T) (dsn, jdbc string, db *sql.DB) {
 	dsn = testenv.PostgreSQL(t)
-	u, err := url.Parse(dsn)
-	require.NoError(t, err)
-	password, _ := u.User.Password()
-	db, err = sql.Open("pgx", dsn)
+	db, err := sql.Open("pgx", dsn)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), db, datasource.PostgreSQL))
@@ -51,7 +47,7 @@ func postgreSQL(t *testing.T) (dsn, jdbc string, db *sql.DB) {
 		_, err := db.Exec(statement)
 		require.NoError(t, err, statement)
 	}
-	return dsn, fmt.Sprintf("jdbc:postgresql://%s%s?user=%s&password=%s", u.Host, u.Path, u.User.Username(), password), db
+	return dsn, testenv.JDBC(t, dsn), db
 }
 
 // testOnPostgreSQL: Go and Java services share a PostgreSQL database: its name, the row

@@ -12,7 +12,6 @@ import (
 	"strings"
 	"testing"
 
-	gomysql "github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -168,10 +167,7 @@ func runsOf(s *saga.Saga) []string {
 // the ids of the sagas.
 func javaSagas(t *testing.T, peer *Peer, dsn, parser, dir string) func(commands ...string) map[string][]string {
 	t.Helper()
-	cfg, err := gomysql.ParseDSN(dsn)
-	require.NoError(t, err)
-	peer.Must(Command{"parser": parser, "dir": dir, "url": "jdbc:mysql://" + cfg.Addr + "/" + cfg.DBName +
-		"?user=" + cfg.User + "&password=" + cfg.Passwd + "&useSSL=false&allowPublicKeyRetrieval=true"})
+	peer.Must(Command{"parser": parser, "dir": dir, "url": testenv.JDBC(t, dsn)})
 	return func(commands ...string) map[string][]string {
 		answers := map[string][]string{}
 		for _, command := range commands {

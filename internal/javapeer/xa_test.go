@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"net/url"
 	"slices"
 	"testing"
 	"time"
@@ -36,7 +35,7 @@ type prepared struct {
 	resource    *xa.Resource
 }
 
-func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn, jdbc string) *prepared {
+func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn string) *prepared {
 	driverName := map[schema.Dialect]string{datasource.MySQL: "mysql", datasource.PostgreSQL: "pgx"}[dialect]
 	plain, err := sql.Open(driverName, dsn)
 	require.NoError(t, err)
@@ -48,7 +47,7 @@ func (s javaService) startPrepared(t *testing.T, dialect schema.Dialect, dsn, jd
 		require.NoError(t, err)
 	}
 	p := &prepared{t: t, dialect: dialect, java: s.java, source: "xa-" + driverName, plain: plain}
-	p.java.Must(Command{"op": "datasource", "name": p.source, "url": jdbc, "xa": true})
+	p.java.Must(Command{"op": "datasource", "name": p.source, "url": testenv.JDBC(t, dsn), "xa": true})
 	app, err := client.Open(t.Context(), client.Config{Addresses: []string{s.tc.Address()}, ApplicationID: "go-service"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, app.Close(context.Background())) })
@@ -117,15 +116,8 @@ func (p *prepared) money() string {
 // testXA: Go and Java branches of one transaction on one database end alike, and each
 // side's resource manager finishes what the other prepared: Go when Java has died.
 func (s javaService) testXA(t *testing.T) (left []func(t *testing.T)) {
-	dsn := testenv.MariaDB(t)
-	cfg, err := mysql.ParseDSN(dsn)
-	require.NoError(t, err)
-	maria := s.startPrepared(t, datasource.MySQL, dsn, fmt.Sprintf("jdbc:mysql://%s/%s?user=%s&password=%s&useSSL=false&allowPublicKeyRetrieval=true", cfg.Addr, cfg.DBName, cfg.User, cfg.Passwd))
-	dsn = testenv.PostgreSQL(t)
-	u, err := url.Parse(dsn)
-	require.NoError(t, err)
-	password, _ := u.User.Password()
-	postgres := s.startPrepared(t, datasource.PostgreSQL, dsn, fmt.Sprintf("jdbc:postgresql://%s%s?user=%s&password=%s", u.Host, u.Path, u.User.Username(), password))
+	maria := s.startPrepared(t, datasource.MySQL, testenv.MariaDB(t))
+	postgres := s.startPrepared(t, datasource.PostgreSQL, testenv.PostgreSQL(t))
 	for _, p := range []*prepared{maria, postgres} {
 		t.Run(p.source, p.testBoth)
 		p.t = t

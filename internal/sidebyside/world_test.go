@@ -114,9 +114,7 @@ const accounts, firstBalance = 200, 1000
 
 func (w *world) makeBooks(dsn string) {
 	w.booksDSN, w.books = dsn, openDB(w.t, dsn)
-	cfg, err := mysql.ParseDSN(dsn)
-	require.NoError(w.t, err)
-	w.booksURL = fmt.Sprintf("jdbc:mysql://%s/%s?user=%s&password=%s&useSSL=false&allowPublicKeyRetrieval=true", cfg.Addr, cfg.DBName, cfg.User, cfg.Passwd)
+	w.booksURL = testenv.JDBC(w.t, dsn)
 	var rows []string
 	for id := range accounts {
 		rows = append(rows, fmt.Sprintf("(%d, %d)", id, firstBalance))

@@ -59,11 +59,10 @@ func (o *JavaTCOptions) database() (map[string]string, error) {
 	driver := "org.postgresql.Driver"
 	if db.kind == "mysql" {
 		driver = "com.mysql.cj.jdbc.Driver"
-		db.url += "?useSSL=false&allowPublicKeyRetrieval=true"
 	}
 	return map[string]string{
 		"seata.store.mode": "db", "seata.store.db.datasource": "druid", "seata.store.db.db-type": db.kind,
-		"seata.store.db.driver-class-name": driver, "seata.store.db.url": db.url,
+		"seata.store.db.driver-class-name": driver, "seata.store.db.url": db.forJava(),
 		"seata.store.db.user": db.user, "seata.store.db.password": db.password, "seata.store.db.min-conn": "2",
 	}, nil
 }

@@ -171,6 +171,9 @@ func runOptions(dir string, port int) []string {
 		"--bind-address=127.0.0.1", fmt.Sprintf("--port=%d", port),
 		"--socket=" + filepath.Join(dir, "socket"), "--pid-file=" + filepath.Join(dir, "pid"),
 		"--skip-name-resolve", "--max-connections=1000",
+		// A Java client loads its driver's classes in the middle of its first login. On a busy
+		// machine that takes longer than the 10 seconds that the server allows by default.
+		"--connect-timeout=600", "--net-read-timeout=600", "--net-write-timeout=600",
 	}
 }
 

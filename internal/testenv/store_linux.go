@@ -31,6 +31,27 @@ func toJDBC(dsn string) (jdbc, error) {
 	return jdbc{"mysql", "jdbc:mysql://" + cfg.Addr + "/" + cfg.DBName, cfg.User, cfg.Passwd}, nil
 }
 
+// forJava is the URL with which a Java program of the tests logs in. Druid would allow 10 seconds to connect and for each answer, which a
+// busy machine can exceed.
+func (db jdbc) forJava() string {
+	options := url.Values{"user": {db.user}, "password": {db.password}, "connectTimeout": {"600000"}, "socketTimeout": {"600000"}}
+	if db.kind == "mysql" {
+		options.Set("useSSL", "false")
+		options.Set("allowPublicKeyRetrieval", "true")
+	}
+	return db.url + "?" + options.Encode()
+}
+
+// JDBC returns the URL by which a Java program opens a database whose DSN is as MariaDB, MySQL or PostgreSQL return it.
+func JDBC(t testing.TB, dsn string) string {
+	t.Helper()
+	db, err := toJDBC(dsn)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return db.forJava()
+}
+
 // StoreFlags returns the flags of a coordinator of ours that keeps its transactions in a
 // database, whose DSN is as MariaDB, MySQL or PostgreSQL return it.
 func StoreFlags(t testing.TB, dsn string) []string {

@@ -220,7 +220,7 @@ public final class Client {
         DruidDataSource d = new DruidDataSource();
         d.setUrl(url);
         d.setDriverClassName(url.startsWith("jdbc:mariadb:") ? "org.mariadb.jdbc.Driver" : "com.mysql.cj.jdbc.Driver");
-        d.setBreakAfterAcquireFailure(true);
+        d.setFailFast(true);
         d.setConnectionErrorRetryAttempts(0);
         d.setMaxActive(8);
         return d;

@@ -54,6 +54,7 @@ func startMariaDB(ctx context.Context, dir string) (server *child.Process, dsn s
 		Command: append(append([]string{daemon}, options...), "--init-file="+users, "--skip-name-resolve",
 			"--bind-address="+loopback, "--port="+address[len(loopback)+1:],
 			"--socket="+filepath.Join(dir, "socket"), "--pid-file="+filepath.Join(dir, "pid"),
+			"--connect-timeout=600",         // for a Java service that starts on a busy machine
 			"--innodb-flush-method=nosync"), // a shop for minutes survives the machine no longer than that
 	}
 	return server, cfg.FormatDSN(), server.Start(ctx)

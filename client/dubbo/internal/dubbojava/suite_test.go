@@ -15,7 +15,6 @@ import (
 
 	dubboclient "dubbo.apache.org/dubbo-go/v3/client"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
-	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -110,7 +109,7 @@ func newWorld(t *testing.T) *world {
 	w.program = javapeer.Program{
 		Classpath: os.Getenv(classpathVariable), Main: "qiao.dubbo.Service",
 		Options: []string{
-			"-Dspring.datasource.url=" + jdbc(t, dsns["java"]), "-Dseata.service.grouplist.default=" + w.tc.Address(),
+			"-Dspring.datasource.url=" + testenv.JDBC(t, dsns["java"]), "-Dseata.service.grouplist.default=" + w.tc.Address(),
 			"-Ddubbo.protocols.dubbo.host=" + testenv.NamespaceAddress, "-Ddubbo.protocols.tri.host=" + testenv.NamespaceAddress,
 		},
 	}
@@ -155,13 +154,6 @@ func (w *world) makeBooks(side string) (dsn string) {
 		}
 	}
 	return dsn
-}
-
-func jdbc(t *testing.T, dsn string) string {
-	cfg, err := mysql.ParseDSN(dsn)
-	require.NoError(t, err)
-	return fmt.Sprintf("jdbc:mysql://%s/%s?user=%s&password=%s&useSSL=false&allowPublicKeyRetrieval=true",
-		cfg.Addr, cfg.DBName, cfg.User, cfg.Passwd)
 }
 
 func address(over string, ports map[string]int) string {

@@ -57,7 +57,7 @@ public final class Rows {
                 DruidDataSource d = new DruidDataSource();
                 d.setUrl(c.getString("url"));
                 d.setDriverClassName("com.mysql.cj.jdbc.Driver");
-                d.setBreakAfterAcquireFailure(true);
+                d.setFailFast(true);
                 d.setConnectionErrorRetryAttempts(0);
                 d.setMaxActive(4);
                 proxy = new DataSourceProxy(d);

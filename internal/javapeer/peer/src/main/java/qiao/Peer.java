@@ -166,7 +166,7 @@ public final class Peer {
         DruidDataSource d = new DruidDataSource();
         d.setUrl(url);
         d.setDriverClassName(url.startsWith("jdbc:postgresql:") ? "org.postgresql.Driver" : "com.mysql.cj.jdbc.Driver");
-        d.setBreakAfterAcquireFailure(true);
+        d.setFailFast(true);
         d.setConnectionErrorRetryAttempts(0);
         d.setMaxActive(4);
         return d;
