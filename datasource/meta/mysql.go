@@ -42,10 +42,10 @@ func readMySQL(ctx context.Context, conn Queryer, n name) (*schema.Table, error)
 			t.Hazards = append(t.Hazards, denied("of the data source", "SELECT ("+c.Name+")", t.Quoted(schema.MySQL), afterUpdate+" of the column", schema.Hazard{Update: true, Column: c.Name}))
 		}
 	}
-	if t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, tableArgs(n)...); err != nil {
+	if t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...); err != nil {
 		return nil, err
 	}
-	if t.References, err = references(ctx, conn, mysqlReferences, t, tableArgs(n)...); err != nil {
+	if t.References, err = mysqlReferences(ctx, conn, n); err != nil {
 		return nil, err
 	}
 	hazards, err := mysqlHazards(ctx, conn, n, t)

@@ -3,6 +3,7 @@ package meta_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"strings"
 	"testing"
 
@@ -189,6 +190,58 @@ func TestMySQLOtherDatabase(t *testing.T) {
 		assert.Equal(t, []string{"a"}, local.PrimaryKey)
 		assert.Equal(t, []string{"b"}, remote.PrimaryKey)
 	})
+}
+
+// Foreign keys may come from any database. One of a one-to-one relation often has the name of a unique key, which the catalogue lists beside it.
+func TestMySQLReferences(t *testing.T) {
+	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
+		here := openMySQL(t, server,
+			"CREATE TABLE p (id INT PRIMARY KEY, code INT UNIQUE, a INT, b INT, UNIQUE (b, a))",
+			"CREATE TABLE one (id INT PRIMARY KEY, p INT, UNIQUE KEY k1 (p), CONSTRAINT k1 FOREIGN KEY (p) REFERENCES p (code) ON DELETE CASCADE)",
+			"CREATE TABLE many (id INT PRIMARY KEY, x INT, y INT, CONSTRAINT k2 FOREIGN KEY (y, x) REFERENCES p (b, a) ON UPDATE SET NULL, "+
+				"CONSTRAINT k3 FOREIGN KEY (x) REFERENCES p (id), CONSTRAINT k4 FOREIGN KEY (y) REFERENCES one (id))")
+		var name, other string
+		require.NoError(t, here.QueryRow("SELECT DATABASE()").Scan(&name))
+		there := openMySQL(t, server, "CREATE TABLE one (id INT PRIMARY KEY, CONSTRAINT k1 FOREIGN KEY (id) REFERENCES "+name+".p (id) ON DELETE CASCADE)")
+		require.NoError(t, there.QueryRow("SELECT DATABASE()").Scan(&other))
+		p, err := meta.New(schema.MySQL).Table(t.Context(), here, "", "p")
+		require.NoError(t, err)
+		assert.ElementsMatch(t, []schema.Reference{
+			{Table: "one", Columns: []string{"p"}, To: []string{"code"}, OnDelete: schema.Cascade},
+			{Table: "many", Columns: []string{"y", "x"}, To: []string{"b", "a"}, OnUpdate: schema.SetNull},
+			{Table: "many", Columns: []string{"x"}, To: []string{"id"}},
+			{Schema: other, Table: "one", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade},
+		}, p.References)
+	})
+}
+
+// explained notes the views of the catalogue for which MariaDB opens all tables of a database, or of all databases.
+type explained struct {
+	meta.Queryer
+	scanned *[]string
+}
+
+func (q explained) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+	plan, err := q.Queryer.Query(ctx, "EXPLAIN "+query, args...)
+	if err != nil {
+		return nil, err
+	}
+	for _, step := range plan {
+		if extra := fmt.Sprintf("%s", step[len(step)-1]); strings.Contains(extra, "Scanned") && !strings.Contains(extra, "Scanned 0 databases") {
+			*q.scanned = append(*q.scanned, fmt.Sprintf("%s", step[2]))
+		}
+	}
+	return q.Queryer.Query(ctx, query, args...)
+}
+
+// A server may have thousands of tables. Only the foreign keys that refer to a table cannot be found without a look at all of them.
+func TestMariaDBLooksTablesUpByName(t *testing.T) {
+	db := open(t, "mysql", testenv.MariaDB(t), "CREATE TABLE p (id INT PRIMARY KEY, code INT UNIQUE)",
+		"CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (id))")
+	var scanned []string
+	_, err := meta.New(schema.MySQL).Table(t.Context(), explained{db, &scanned}, "", "p")
+	require.NoError(t, err)
+	assert.Equal(t, []string{"referential_constraints"}, scanned)
 }
 
 // Without arguments in the query the driver speaks the text protocol, where

@@ -12,13 +12,6 @@ import (
 // its rules for DELETE and UPDATE, its column, the column to which that refers ("" on
 // SQLite for one of the primary key), and whether row-level security may hide rows. There is a row for each column, in the key's order.
 const (
-	// The table that refers may be in any database of the server.
-	mysqlReferences = `SELECT CONCAT(c.constraint_schema, '.', c.constraint_name, '.', c.table_name),
-		IF(c.constraint_schema = DATABASE(), '', c.constraint_schema), c.table_name, c.delete_rule, c.update_rule, k.column_name, k.referenced_column_name, ''
-		FROM information_schema.referential_constraints AS c JOIN information_schema.key_column_usage AS k
-		ON k.constraint_schema = c.constraint_schema AND k.constraint_name = c.constraint_name AND k.table_name = c.table_name
-		WHERE c.unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND c.referenced_table_name = ?
-		ORDER BY 1, k.ordinal_position`
 	sqliteReferences = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", ''
 		FROM main.sqlite_schema AS m, pragma_foreign_key_list(m.name, 'main') AS f
 		WHERE m.type = 'table' AND f."table" = ? COLLATE NOCASE
@@ -39,7 +32,7 @@ const (
 		ORDER BY 2, 3, k.conname, f.place`
 )
 
-// references reads the foreign keys that refer to a table.
+// references reads the foreign keys that refer to a table with one of those queries.
 func references(ctx context.Context, conn Queryer, query string, t *schema.Table, args ...any) (keys []schema.Reference, err error) {
 	rows, err := conn.Query(ctx, query, args...)
 	if err != nil {
@@ -61,6 +54,44 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 			to = t.PrimaryKey[len(k.To)]
 		}
 		k.Columns, k.To = append(k.Columns, column), append(k.To, to)
+	}
+	return keys, nil
+}
+
+// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. They may be in any database of the server, and
+// MariaDB opens all tables to find them. So their columns are asked for key by key: a join would list every key of every table,
+// which takes several times as long.
+func mysqlReferences(ctx context.Context, conn Queryer, n name) (keys []schema.Reference, err error) {
+	rows, err := conn.Query(ctx, `SELECT constraint_name, IF(constraint_schema = DATABASE(), '', constraint_schema), table_name, delete_rule, update_rule
+		FROM information_schema.referential_constraints
+		WHERE unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?
+		ORDER BY constraint_schema, constraint_name, table_name`, tableArgs(n)...)
+	if err != nil {
+		return nil, err
+	}
+	for _, row := range rows {
+		r := record{values: row}
+		constraint := r.text(0)
+		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: action(r.text(3)), OnUpdate: action(r.text(4))}
+		if r.err != nil {
+			return nil, r.err
+		}
+		// A unique key of the same name is listed too, and refers to nothing.
+		columns, err := conn.Query(ctx, `SELECT column_name, referenced_column_name FROM information_schema.key_column_usage`+inTable+
+			` AND constraint_name = ? AND referenced_column_name IS NOT NULL ORDER BY ordinal_position`, key.Schema, key.Table, constraint)
+		if err != nil {
+			return nil, err
+		}
+		for _, column := range columns {
+			r.values = column
+			key.Columns, key.To = append(key.Columns, r.text(0)), append(key.To, r.text(1))
+		}
+		if r.err != nil {
+			return nil, r.err
+		}
+		if len(columns) > 0 { // else it has just been dropped
+			keys = append(keys, key)
+		}
 	}
 	return keys, nil
 }

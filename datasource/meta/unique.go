@@ -12,11 +12,11 @@ import (
 // has a default other than NULL, the condition of a partial index, the
 // text with the expression that stands in the column's place, the length of a prefix, and whether NULLs conflict.
 const (
+	// It names the table twice: for a join MariaDB would list the columns of all tables of the server.
 	mysqlUnique = `SELECT s.index_name, COALESCE(s.column_name, ''), '',
-		COALESCE(c.extra NOT LIKE '%auto_increment%' AND (c.is_nullable = 'NO' OR COALESCE(c.column_default, 'NULL') <> 'NULL'), 0), '', '', COALESCE(s.sub_part, 0), 0
-		FROM information_schema.statistics AS s LEFT JOIN information_schema.columns AS c
-		ON c.table_schema = s.table_schema AND c.table_name = s.table_name AND c.column_name = s.column_name
-		WHERE s.table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND s.table_name = ? AND s.non_unique = 0
+		COALESCE((SELECT c.extra NOT LIKE '%auto_increment%' AND (c.is_nullable = 'NO' OR COALESCE(c.column_default, 'NULL') <> 'NULL')
+			FROM information_schema.columns AS c` + inTable + ` AND CAST(c.column_name AS BINARY) = CAST(s.column_name AS BINARY)), 0), '', '', COALESCE(s.sub_part, 0), 0
+		FROM information_schema.statistics AS s` + inTable + ` AND s.non_unique = 0
 		ORDER BY s.index_name, s.seq_in_index`
 	sqliteUnique = `SELECT l.name, COALESCE(x.name, ''), x.coll, COALESCE((SELECT c."notnull" OR COALESCE(upper(c.dflt_value), 'NULL') <> 'NULL'
 		FROM pragma_table_xinfo(?1, 'main') AS c WHERE c.name = x.name), 0),
