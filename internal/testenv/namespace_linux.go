@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -54,9 +55,13 @@ func RunInNamespace(t *testing.T, environment ...string) {
 		// Its own end comes first, and tells where it stood.
 		args = append(args, fmt.Sprint("-test.timeout=", time.Until(deadline)-5*time.Second))
 	}
+	races := filepath.Join(t.TempDir(), "races-of-others")
+	if err := os.WriteFile(races, []byte(RacesOfOthers), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
 	// A server that the environment names cannot be reached from there.
-	cmd.Env = append(append(WithoutServers(os.Environ()), namespaceVariable+"=1"), environment...)
+	cmd.Env = append(append(WithoutServers(os.Environ()), namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE")), environment...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	if os.Geteuid() != 0 {
 		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER

@@ -44,9 +44,11 @@ func BuildFlags() []string {
 }
 
 // RacesOfOthers are data races that the race detector is not to report, in the form of its option
-// "suppressions": they are between goroutines of dubbo-go, and no code of ours takes part. A connection's
-// answers and heartbeats are handled at the same time, and its end copies counters that are in use.
+// "suppressions": they are between goroutines of libraries, and no code of ours takes part. In dubbo-go a connection's
+// answers and heartbeats are handled at the same time, and its end copies counters that are in use. RocketMQ's
+// client marks itself as closed without synchronisation, while it may be answering a question of the broker.
 const RacesOfOthers = `
 race:dubbo-go/v3/remoting/getty.*RpcClientHandler
 race:apache/dubbo-getty.(*session).stop
+race:rocketmq-client-go/v2/internal.(*rmqClient).Shutdown
 `

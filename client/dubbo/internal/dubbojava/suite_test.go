@@ -8,7 +8,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -78,9 +77,7 @@ func TestDubboJava(t *testing.T) {
 		testenv.NeedJava(t)
 		classpath, err := javapeer.Compile("java", "java/src/main/java")
 		require.NoError(t, err)
-		races := filepath.Join(t.TempDir(), "races-of-others")
-		require.NoError(t, os.WriteFile(races, []byte(testenv.RacesOfOthers), 0o600))
-		testenv.RunInNamespace(t, classpathVariable+"="+classpath, fmt.Sprint(longVariable, "=", *long), testenv.QiaoVariable+"="+testenv.QiaoProgram(t), "GORACE=suppressions="+races)
+		testenv.RunInNamespace(t, classpathVariable+"="+classpath, fmt.Sprint(longVariable, "=", *long), testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
 		return
 	}
 	w := newWorld(t)
