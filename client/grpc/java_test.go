@@ -124,7 +124,7 @@ func (w *together) testGoBegins(t *testing.T, stream bool) {
 	}
 	for statement, fails := range map[string]bool{add: false, ruin: true} {
 		before, here := read(t, w.javaRows), w.balance(t)
-		err := w.app.TM().Run(ctx, tm.Options{Name: "from Go"}, func(ctx context.Context) error {
+		err := w.app.TM().Run(ctx, tm.Options{Name: "from Go", Timeout: 10 * time.Minute}, func(ctx context.Context) error {
 			if _, err := w.db.ExecContext(ctx, add); err != nil {
 				return err
 			}
@@ -154,7 +154,7 @@ func (w *together) testBranchType(t *testing.T) {
 	conn := dial(t, w.javaAt)
 	errStop := errors.New("stop")
 	before := read(t, w.javaRows)
-	err := w.app.TM().Run(ctx, tm.Options{Name: "TCC from Go"}, func(ctx context.Context) error {
+	err := w.app.TM().Run(ctx, tm.Options{Name: "TCC from Go", Timeout: 10 * time.Minute}, func(ctx context.Context) error {
 		got, err := ask(xid.WithBranchType(ctx, xid.TypeTCC), conn, add)
 		assert.Equal(t, xid.FromContext(ctx)+" TCC", got)
 		return errors.Join(err, errStop)

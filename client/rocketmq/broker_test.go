@@ -251,7 +251,7 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	}
 
 	errStop := errors.New("stop")
-	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "rolled back"}, func(ctx context.Context) error {
+	require.ErrorIs(t, living.TM().Run(t.Context(), tm.Options{Name: "rolled back", Timeout: patience}, func(ctx context.Context) error {
 		_, err := living.Send(ctx, message("never"))
 		return errors.Join(err, errStop)
 	}), errStop)

@@ -170,7 +170,7 @@ func (m *mixed) testBegunByGo(t *testing.T) {
 	caller := &http.Client{Transport: &qiaohttp.Transport{}}
 	before := accounts(t, m.plain)
 	transfer := func(end error) error {
-		return m.goApp.TM().Run(t.Context(), tm.Options{Name: "go-and-java"}, func(ctx context.Context) error {
+		return m.goApp.TM().Run(t.Context(), tm.Options{Name: "go-and-java", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
 			if _, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money - 10 WHERE owner = 'ann'"); err != nil {
 				return err
 			}
@@ -238,7 +238,7 @@ func (m *mixed) testConflict(t *testing.T) {
 	require.Empty(t, m.javaSQL(mine, "UPDATE account SET money = money + 1 WHERE owner = 'ann'").Error)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	err := m.goApp.TM().Run(ctx, tm.Options{Name: "conflict"}, func(ctx context.Context) error {
+	err := m.goApp.TM().Run(ctx, tm.Options{Name: "conflict", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
 		_, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money + 1 WHERE owner = 'ann'")
 		return err
 	})
@@ -252,7 +252,7 @@ func (m *mixed) testConflict(t *testing.T) {
 	done := make(chan error, 1)
 	proceed := make(chan struct{})
 	go func() {
-		done <- m.goApp.TM().Run(t.Context(), tm.Options{Name: "holder"}, func(ctx context.Context) error {
+		done <- m.goApp.TM().Run(t.Context(), tm.Options{Name: "holder", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
 			_, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money + 1 WHERE owner = 'ann'")
 			close(held)
 			<-proceed

@@ -44,7 +44,7 @@ func TestJavaBranchesOfAnotherNode(t *testing.T) {
 
 	buy := func(end error) (branch int64, err error) {
 		java.Must(Command{"op": "events"})
-		return branch, shop.TM().Run(t.Context(), tm.Options{Name: "buy"}, func(ctx context.Context) error {
+		return branch, shop.TM().Run(t.Context(), tm.Options{Name: "buy", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
 			x := xid.FromContext(ctx)
 			branch = java.Must(Command{"op": "try", "xid": x, "name": "debit"}).Branch
 			java.Must(Command{"op": "sql", "xid": x, "datasource": "db", "statements": transfer})

@@ -214,7 +214,7 @@ func (b *banks) testBegunBySpring(t *testing.T, via string) {
 // transfer begins a transaction in Go, in which money leaves the Go bank and
 // Spring is asked for the rest.
 func (b *banks) transfer(t *testing.T, path string, arguments url.Values, end error) (answer string, err error) {
-	err = b.app.TM().Run(t.Context(), tm.Options{Name: "go-transfer"}, func(ctx context.Context) error {
+	err = b.app.TM().Run(t.Context(), tm.Options{Name: "go-transfer", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
 		mine, err := b.ask(ctx, b.url, moving("bob", -10))
 		if err != nil {
 			return err

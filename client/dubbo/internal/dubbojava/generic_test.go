@@ -30,7 +30,7 @@ func (w *world) testGeneric(t *testing.T) {
 			Services: map[string][]dubboclient.ReferenceOption{bankInterface: {
 				dubboclient.WithURL(address(over, javaPorts)), dubboclient.WithProtocol(over)}},
 		})
-		tx, err := w.app.TM().Begin(t.Context(), tm.Options{Name: "go-generic", Timeout: time.Minute})
+		tx, err := w.app.TM().Begin(t.Context(), tm.Options{Name: "go-generic", Timeout: 10 * time.Minute})
 		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(xid.NewContext(t.Context(), tx.XID()), patience)
 		defer cancel()

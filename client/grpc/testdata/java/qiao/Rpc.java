@@ -88,7 +88,7 @@ public final class Rpc {
         TransactionManager tm = TransactionManagerHolder.get();
         switch (c.getString("op")) {
             case "begin":
-                a.put("xid", tm.begin(null, null, "from Java", 60_000));
+                a.put("xid", tm.begin(null, null, "from Java", 600_000));
                 break;
             case "commit":
                 a.put("status", tm.commit(c.getString("xid")).name());

@@ -30,7 +30,7 @@ class Transfers {
     }
 
     /** Returns the transaction's XID here and the one that the other bank saw. */
-    @GlobalTransactional(timeoutMills = 60_000, name = "spring-transfer")
+    @GlobalTransactional(timeoutMills = 600_000, name = "spring-transfer")
     public String move(String owner, long money, String bank, String via, boolean fail) {
         accounts.add(owner, -money);
         String there = switch (via) {

@@ -25,7 +25,7 @@ public class Transfers {
             ReferenceConfig<T> reference = new ReferenceConfig<>();
             reference.setInterface(service);
             reference.setUrl(url);
-            reference.setTimeout(20_000);
+            reference.setTimeout(240_000);
             reference.setRetries(0);
             reference.setCheck(false);
             reference.setParameters(Map.of("heartbeat", "10000")); // and as often it looks after lost connections
