@@ -48,6 +48,7 @@ async function open(t, path, options) {
     if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) complaints.push(message.text());
   });
   t.after(async () => {
+    await page.unrouteAll({ behavior: "ignoreErrors" }); // the page polls, so a route may be at work when it is closed
     await context.close();
     assert.deepEqual(complaints, []);
   });
