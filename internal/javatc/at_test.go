@@ -25,8 +25,6 @@ const (
 	ample = 10 * time.Minute
 	// short is one that stories wait for, where they can begin again if it passes too early.
 	short = 4 * time.Second
-	// late is one that they wait for where they cannot.
-	late = 10 * time.Second
 )
 
 var storiesOfAT = []story{

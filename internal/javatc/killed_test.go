@@ -135,13 +135,17 @@ func startLoad(e *env) *load {
 		id := 10 + i
 		e.must(e.plain, "INSERT INTO account (id, n, held) VALUES (?, 0, 0)", id)
 		l.workers.Go(func() {
-			for !l.stopped() {
-				l.transaction(func(ctx context.Context) error {
+			// The time-out frees the row after the kill, so it is short, unless the machine needs more.
+			for timeout := short; !l.stopped(); {
+				err := l.transaction(timeout, func(ctx context.Context) error {
 					if err := e.add(ctx, id, 1); err != nil {
 						return err
 					}
 					return action.Try(ctx, hold{"load", id, 1})
 				})
+				if errors.Is(err, tm.ErrTimedOut) {
+					timeout = min(2*timeout, time.Minute)
+				}
 			}
 		})
 	}
@@ -157,13 +161,14 @@ func (l *load) stopped() bool {
 	}
 }
 
-func (l *load) transaction(work func(context.Context) error) {
+func (l *load) transaction(timeout time.Duration, work func(context.Context) error) error {
 	start := time.Now()
-	err := l.e.app.TM().Run(l.e.t.Context(), tm.Options{Timeout: 5 * time.Second}, work)
+	err := l.e.app.TM().Run(l.e.t.Context(), tm.Options{Timeout: timeout}, work)
 	assert.Less(l.e.t, time.Since(start), patience, "no transaction hangs: %v", err)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.outcomes[namesOf(err)]++
+	return err
 }
 
 // goesOn waits for some more transactions that are committed.

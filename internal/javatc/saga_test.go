@@ -192,21 +192,42 @@ func (s sagaStory) begin(t *testing.T, w *travel, e *saga.Engine) (id string) {
 	return run.ID
 }
 
-func (s sagaStory) run(t *testing.T, tc *coordinator) {
-	w := newTravel(t, tc, s.answer)
-	timeout := ample
-	if s.crash {
-		timeout = late
-	}
-	e, stop := w.engine(timeout, s.strategy)
-	id := s.begin(t, w, e)
-	if s.crash {
-		require.Eventually(t, func() bool { w.mu.Lock(); defer w.mu.Unlock(); return len(w.calls) == 2 }, patience, time.Millisecond)
+// crashed stops an engine in the second call of a saga, and opens its successor. If the saga's time is up before that, it begins
+// again with twice the time.
+func (s sagaStory) crashed(t *testing.T, tc *coordinator) (w *travel, successor *saga.Engine, id string) {
+	for timeout := 10 * time.Second; ; timeout *= 2 {
+		w = newTravel(t, tc, s.answer)
+		e, stop := w.engine(timeout, s.strategy)
+		deadline := time.Now().Add(timeout)
+		id = s.begin(t, w, e)
+		require.Eventually(t, func() bool {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			return len(w.calls) == 2 || time.Now().After(deadline)
+		}, 2*patience, time.Millisecond)
 		stop()
-		// An engine that needs longer than its time-out reports no end: the coordinator asks
-		// for it, and calls the transaction TimeoutRollbacked.
-		e, _ = w.engine(2*late, s.strategy)
+		if time.Now().Before(deadline) {
+			// An engine that needs longer than its time-out reports no end: the coordinator asks
+			// for it, and calls the transaction TimeoutRollbacked.
+			successor, _ = w.engine(2*timeout, s.strategy)
+			return w, successor, id
+		}
+		require.Less(t, timeout, time.Minute, "the saga does not get to its second call")
+	}
+}
+
+func (s sagaStory) run(t *testing.T, tc *coordinator) {
+	var (
+		w  *travel
+		e  *saga.Engine
+		id string
+	)
+	if s.crash {
+		w, e, id = s.crashed(t, tc)
 	} else {
+		w = newTravel(t, tc, s.answer)
+		e, _ = w.engine(ample, s.strategy)
+		id = s.begin(t, w, e)
 		got, err := e.Wait(t.Context(), id)
 		if !errors.Is(err, saga.ErrRunning) { // again: the coordinator may have had it go on
 			require.NoError(t, err)

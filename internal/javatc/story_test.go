@@ -3,6 +3,7 @@
 package javatc
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql"
@@ -186,6 +187,7 @@ func (e *env) openClient(cfg client.Config) *client.Client {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
+	cfg.TMTimeout, cfg.RMTimeout = cmp.Or(cfg.TMTimeout, patience), cmp.Or(cfg.RMTimeout, patience)
 	c, err := client.Open(e.t.Context(), cfg)
 	require.NoError(e.t, err)
 	e.t.Cleanup(func() {
