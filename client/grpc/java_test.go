@@ -139,7 +139,8 @@ func (w *together) testGoBegins(t *testing.T, stream bool) {
 		})
 		if fails {
 			assert.ErrorContains(t, err, "nothing")
-			assert.Equal(t, []int{before, here}, []int{read(t, w.javaRows), w.balance(t)}, "all is undone")
+			// Java's first rollback may take longer than the coordinator waits before it answers.
+			require.Eventually(t, func() bool { return read(t, w.javaRows) == before && w.balance(t) == here }, 4*time.Minute, 20*time.Millisecond, "all is undone")
 			continue
 		}
 		require.NoError(t, err)

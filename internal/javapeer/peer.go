@@ -141,6 +141,8 @@ func Launch(t testing.TB, program Program) *Peer {
 		[]string{"--add-opens=java.base/java.lang=ALL-UNNAMED", // for Seata 1.4
 			// A JVM that starts on a busy machine may be too slow for its first request, and connects again with the next.
 			"-Dtransport.enableTmClientChannelCheckFailFast=false",
+			// Seata gives its first read of a configuration file 5 seconds, and cannot start without this answer.
+			"-Dconfig.type=file",
 			"-Dorg.slf4j.simpleLogger.defaultLogLevel=info"},
 		program.Options, []string{program.Main}, program.Args)...)
 	p.cmd.Stderr = &p.log

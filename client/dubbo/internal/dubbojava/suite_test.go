@@ -271,12 +271,11 @@ func (w *world) check(t *testing.T, f *transfer) {
 	if f.commit {
 		status, want = protocol.StatusCommitted, balance-amount
 	}
-	var got protocol.GlobalStatus
-	require.Eventually(t, func() bool {
-		var err error
-		got, err = w.app.TM().Status(t.Context(), f.xid)
-		return err == nil && got == status
-	}, patience, 10*time.Millisecond, "%s ends as %s; it is %v", f, status, &got)
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		got, err := w.app.TM().Status(t.Context(), f.xid)
+		require.NoError(c, err)
+		assert.Equal(c, status.String(), got.String())
+	}, patience, 10*time.Millisecond, "the end of %s", f)
 	assert.Equal(t, fmt.Sprint(want, " ", 0), w.account(t, payer, f.owner), "%s: the account at %s", f, payer)
 	assert.Equal(t, fmt.Sprint(2*balance-want, " ", 0), w.account(t, payee, f.owner), "%s: the account at %s", f, payee)
 }
