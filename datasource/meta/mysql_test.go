@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -212,6 +213,68 @@ func TestMySQLReferences(t *testing.T) {
 			{Table: "many", Columns: []string{"x"}, To: []string{"id"}},
 			{Schema: other, Table: "one", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade},
 		}, p.References)
+	})
+}
+
+// MariaDB's catalogue ignores case and accents, which its databases and constraints do not.
+func TestMariaDBReferencesWithSimilarNames(t *testing.T) {
+	db := open(t, "mysql", testenv.MariaDB(t), "CREATE TABLE p (id INT PRIMARY KEY)")
+	var name string
+	require.NoError(t, db.QueryRow("SELECT DATABASE()").Scan(&name))
+	similar := strings.Replace(name, "a", "ä", 1)
+	require.NotEqual(t, name, similar)
+	_, err := db.Exec("CREATE DATABASE " + similar)
+	require.NoError(t, err)
+	defer func() {
+		_, err := db.Exec("DROP DATABASE " + similar)
+		assert.NoError(t, err)
+	}()
+	_, err = db.Exec("CREATE TABLE " + similar + ".c (a INT, b INT, KEY (a), KEY (b), CONSTRAINT ke FOREIGN KEY (a) REFERENCES " + name + ".p (id) ON DELETE CASCADE, " +
+		"CONSTRAINT ké FOREIGN KEY (b) REFERENCES " + name + ".p (id) ON DELETE SET NULL)")
+	require.NoError(t, err)
+	p, err := meta.New(schema.MySQL).Table(t.Context(), db, "", "p")
+	require.NoError(t, err)
+	assert.ElementsMatch(t, []schema.Reference{
+		{Schema: similar, Table: "c", Columns: []string{"a"}, To: []string{"id"}, OnDelete: schema.Cascade},
+		{Schema: similar, Table: "c", Columns: []string{"b"}, To: []string{"id"}, OnDelete: schema.SetNull},
+	}, p.References)
+}
+
+// renaming replaces a foreign key before its columns are read for the first time.
+type renaming struct {
+	pool
+	done *bool
+}
+
+func (q renaming) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+	if strings.Contains(query, "key_column_usage") && !*q.done {
+		*q.done = true
+		if _, err := q.ExecContext(ctx, "ALTER TABLE c DROP FOREIGN KEY 键, ADD CONSTRAINT _键 FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE"); err != nil {
+			return nil, err
+		}
+	}
+	return q.pool.Query(ctx, query, args...)
+}
+
+// A foreign key that deletes rows is read whole, or the table is not read at all.
+func TestMySQLReferencesAreNotLost(t *testing.T) {
+	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
+		dsn := server.Database(t)
+		db := open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY)",
+			"CREATE TABLE c (id INT PRIMARY KEY, CONSTRAINT 键 FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)")
+		cfg, err := mysql.ParseDSN(dsn)
+		require.NoError(t, err)
+		cfg.Collation = "latin1_swedish_ci"
+		latin := open(t, "mysql", cfg.FormatDSN())
+		for _, conn := range []meta.Queryer{renaming{db, new(bool)}, latin} {
+			p, err := meta.New(schema.MySQL).Table(t.Context(), conn, "", "p")
+			require.NoError(t, err)
+			assert.Equal(t, []schema.Reference{{Table: "c", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade}}, p.References)
+		}
+		_, err = db.Exec("RENAME TABLE c TO 表")
+		require.NoError(t, err)
+		_, err = meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
+		require.ErrorContains(t, err, "character set utf8mb4")
 	})
 }
 
