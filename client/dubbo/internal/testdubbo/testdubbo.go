@@ -16,6 +16,10 @@ import (
 // lock, which the race detector reports.
 const heartbeat = "14m"
 
+// readTimeout is how often an idle connection wakes. dubbo-go ends connections only with the process, and by default
+// opens 16 for each client and wakes each every second. That takes all the processor time that a test gets on a busy machine.
+const readTimeout = "1m"
+
 // Prepare is called before the first server of a process.
 func Prepare() {
 	logger.SetLoggerLevel("fatal")
@@ -23,9 +27,10 @@ func Prepare() {
 		panic(err)
 	}
 	server := getty.GetDefaultServerConfig()
-	server.HeartbeatPeriod = heartbeat
+	server.HeartbeatPeriod, server.GettySessionParam.TcpReadTimeout = heartbeat, readTimeout
 	getty.SetServerConfig(*server)
 	client := getty.GetDefaultClientConfig()
-	client.HeartbeatPeriod = heartbeat
+	client.HeartbeatPeriod, client.GettySessionParam.TcpReadTimeout = heartbeat, readTimeout
+	client.ConnectionNum = 2
 	getty.SetClientConf(*client)
 }
