@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 // as opens the database as a new user who has the rights that the grants give to USER.
@@ -203,4 +204,29 @@ func TestRowLevelSecurity(t *testing.T) {
 	}
 	limited.tc.rollback(x)
 	assert.Equal(t, before, e.dump("SELECT * FROM bill ORDER BY id"))
+}
+
+// MariaDB's catalogue does not show the rules of a foreign key to a user who has rights on single tables.
+func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
+	testenv.Together(t, partsOnMySQL(settings{}, []string{
+		"CREATE TABLE parent (id INT PRIMARY KEY, n INT)", "INSERT INTO parent VALUES (1, 0), (2, 0)",
+		"CREATE TABLE child (id INT PRIMARY KEY, parent INT, FOREIGN KEY (parent) REFERENCES parent (id) ON DELETE CASCADE)",
+		"INSERT INTO child VALUES (7, 1)",
+	}, func(t *testing.T, e *env) {
+		const all = "GRANT SELECT, INSERT, UPDATE, DELETE ON "
+		limited := e.as(all+"undo_log TO USER", all+"parent TO USER", all+"child TO USER")
+		ctx, x := limited.global()
+		limited.exec(ctx, "DELETE FROM parent WHERE id = 1")
+		require.Empty(t, e.dump("SELECT * FROM child"))
+		limited.tc.rollback(x)
+		require.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
+
+		limited = e.as(all+"undo_log TO USER", all+"parent TO USER", "GRANT INSERT ON child TO USER")
+		ctx, x = limited.global()
+		limited.exec(ctx, "UPDATE parent SET n = 1 WHERE id = 1")
+		_, err := limited.db.ExecContext(ctx, "DELETE FROM parent WHERE id = 1")
+		require.ErrorContains(t, err, "child")
+		limited.tc.rollback(x)
+		assert.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
+	}))
 }

@@ -2,6 +2,7 @@ package meta
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -22,8 +23,8 @@ func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]an
 }
 
 // readMySQL reads a table of MySQL or MariaDB from information_schema.
-func readMySQL(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
-	conn = unlimited{conn}
+func readMySQL(ctx context.Context, session Queryer, n name) (*schema.Table, error) {
+	conn := unlimited{session}
 	t, err := mysqlTable(ctx, conn, n)
 	if err != nil {
 		return nil, err
@@ -45,11 +46,12 @@ func readMySQL(ctx context.Context, conn Queryer, n name) (*schema.Table, error)
 	if t.Unique, err = uniqueKeys(ctx, conn, mysqlUnique, append(tableArgs(n), tableArgs(n)...)...); err != nil {
 		return nil, err
 	}
-	if t.References, err = mysqlReferences(ctx, conn, n); err != nil {
+	var unread []schema.Hazard
+	if t.References, unread, err = mysqlReferences(ctx, session, n); err != nil {
 		return nil, err
 	}
 	hazards, err := mysqlHazards(ctx, conn, n, t)
-	t.Hazards = append(t.Hazards, hazards...)
+	t.Hazards = slices.Concat(t.Hazards, unread, hazards)
 	return t, err
 }
 

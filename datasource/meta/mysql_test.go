@@ -240,24 +240,8 @@ func TestMariaDBReferencesWithSimilarNames(t *testing.T) {
 	}, p.References)
 }
 
-// renaming replaces a foreign key before its columns are read for the first time.
-type renaming struct {
-	pool
-	done *bool
-}
-
-func (q renaming) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	if strings.Contains(query, "key_column_usage") && !*q.done {
-		*q.done = true
-		if _, err := q.ExecContext(ctx, "ALTER TABLE c DROP FOREIGN KEY 键, ADD CONSTRAINT _键 FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE"); err != nil {
-			return nil, err
-		}
-	}
-	return q.pool.Query(ctx, query, args...)
-}
-
-// A foreign key that deletes rows is read whole, or the table is not read at all.
-func TestMySQLReferencesAreNotLost(t *testing.T) {
+// A foreign key that may delete rows is read whole, or deletes are refused.
+func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		dsn := server.Database(t)
 		db := open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY)",
@@ -266,16 +250,49 @@ func TestMySQLReferencesAreNotLost(t *testing.T) {
 		require.NoError(t, err)
 		cfg.Collation = "latin1_swedish_ci"
 		latin := open(t, "mysql", cfg.FormatDSN())
-		for _, conn := range []meta.Queryer{renaming{db, new(bool)}, latin} {
-			p, err := meta.New(schema.MySQL).Table(t.Context(), conn, "", "p")
-			require.NoError(t, err)
-			assert.Equal(t, []schema.Reference{{Table: "c", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade}}, p.References)
-		}
+		p, err := meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
+		require.NoError(t, err)
+		assert.Equal(t, []schema.Reference{{Table: "c", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade}}, p.References)
+
 		_, err = db.Exec("RENAME TABLE c TO 表")
 		require.NoError(t, err)
-		_, err = meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
-		require.ErrorContains(t, err, "character set utf8mb4")
+		p, err = meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
+		require.NoError(t, err)
+		require.Len(t, p.Hazards, 2)
+		assert.True(t, p.Hazards[0].Delete)
+		assert.Contains(t, p.Hazards[0].Remedy, "character set utf8mb4")
+		assert.Equal(t, "id", p.Hazards[1].Column)
 	})
+}
+
+// catalogueWithoutRules is MariaDB to a user who has rights on single tables.
+type catalogueWithoutRules struct{ meta.Queryer }
+
+func (q catalogueWithoutRules) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+	if strings.Contains(query, "referential_constraints") {
+		return nil, nil
+	}
+	return q.Queryer.Query(ctx, query, args...)
+}
+
+func TestMariaDBRulesFromATablesDefinition(t *testing.T) {
+	dsn := testenv.MariaDB(t)
+	db := open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY)",
+		"CREATE TABLE c (a INT COMMENT '\\n  CONSTRAINT `k` FOREIGN KEY (a)\\n', `b) ON DELETE CASCADE` INT, c INT, "+
+			"CONSTRAINT k FOREIGN KEY (a) REFERENCES p (id) ON DELETE SET NULL ON UPDATE CASCADE, "+
+			"CONSTRAINT `k``\"2` FOREIGN KEY (`b) ON DELETE CASCADE`) REFERENCES p (id), "+
+			"CONSTRAINT k3 FOREIGN KEY (c) REFERENCES p (id) ON DELETE NO ACTION ON UPDATE SET NULL)")
+	want, err := meta.New(schema.MySQL).Table(t.Context(), db, "", "p")
+	require.NoError(t, err)
+	require.Len(t, want.References, 3)
+	for setting, value := range map[string]string{"sql_mode": "'ANSI'", "sql_quote_show_create": "0", "sql_select_limit": "1"} {
+		cfg, err := mysql.ParseDSN(dsn)
+		require.NoError(t, err)
+		cfg.Params = map[string]string{setting: value}
+		got, err := meta.New(schema.MySQL).Table(t.Context(), catalogueWithoutRules{open(t, "mysql", cfg.FormatDSN())}, "", "p")
+		require.NoError(t, err, setting)
+		assert.Equal(t, want, got, setting)
+	}
 }
 
 // explained notes the views of the catalogue for which MariaDB opens all tables of a database, or of all databases.
@@ -304,7 +321,7 @@ func TestMariaDBLooksTablesUpByName(t *testing.T) {
 	var scanned []string
 	_, err := meta.New(schema.MySQL).Table(t.Context(), explained{db, &scanned}, "", "p")
 	require.NoError(t, err)
-	assert.Equal(t, []string{"referential_constraints"}, scanned)
+	assert.Equal(t, []string{"key_column_usage"}, scanned)
 }
 
 // Without arguments in the query the driver speaks the text protocol, where

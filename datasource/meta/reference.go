@@ -2,8 +2,6 @@ package meta
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"strconv"
 	"strings"
 
@@ -56,55 +54,6 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 			to = t.PrimaryKey[len(k.To)]
 		}
 		k.Columns, k.To = append(k.Columns, column), append(k.To, to)
-	}
-	return keys, nil
-}
-
-// errNoColumns: the catalogue lists a foreign key, but not its columns.
-var errNoColumns = errors.New("the catalogue does not show its columns: try again if that table is being altered, " +
-	"and connect with the character set utf8mb4 if its name is shown incorrectly")
-
-// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB.
-func mysqlReferences(ctx context.Context, conn Queryer, n name) ([]schema.Reference, error) {
-	keys, err := listMySQLReferences(ctx, conn, n)
-	if errors.Is(err, errNoColumns) { // a key may have been dropped or renamed between two queries
-		return listMySQLReferences(ctx, conn, n)
-	}
-	return keys, err
-}
-
-// listMySQLReferences asks for the columns key by key. The keys may be in any database of the server, and for a join MariaDB would
-// list every key of every table, which takes several times as long. Names are compared by their bytes, because MariaDB's
-// catalogue ignores case and accents.
-func listMySQLReferences(ctx context.Context, conn Queryer, n name) (keys []schema.Reference, err error) {
-	rows, err := conn.Query(ctx, `SELECT HEX(constraint_name), IF(HEX(constraint_schema) = HEX(DATABASE()), '', constraint_schema), table_name,
-		delete_rule, update_rule FROM information_schema.referential_constraints
-		WHERE unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?
-		ORDER BY constraint_schema, constraint_name, table_name`, tableArgs(n)...)
-	if err != nil {
-		return nil, err
-	}
-	for _, row := range rows {
-		r := record{values: row}
-		constraint := r.text(0)
-		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: action(r.text(3)), OnUpdate: action(r.text(4))}
-		// A unique key of the same name is listed too, and refers to nothing.
-		columns, err := conn.Query(ctx, `SELECT column_name, referenced_column_name FROM information_schema.key_column_usage`+inTable+
-			` AND HEX(constraint_name) = ? AND referenced_column_name IS NOT NULL ORDER BY ordinal_position`, key.Schema, key.Table, constraint)
-		if err != nil {
-			return nil, err
-		}
-		for _, column := range columns {
-			r.values = column
-			key.Columns, key.To = append(key.Columns, r.text(0)), append(key.To, r.text(1))
-		}
-		if r.err != nil {
-			return nil, r.err
-		}
-		if len(columns) == 0 { // without the key a rollback would miss the rows that it changes
-			return nil, fmt.Errorf("a foreign key of table %s refers to it, but %w", key.Table, errNoColumns)
-		}
-		keys = append(keys, key)
 	}
 	return keys, nil
 }

@@ -1,0 +1,121 @@
+package meta
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/go-sql-driver/mysql"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// mysqlForeignKey is a foreign key with the name of its constraint, as text and in hexadecimal. Names are compared in
+// that form, because MariaDB's catalogue ignores case and accents, and a connection's character set may lack characters.
+type mysqlForeignKey struct {
+	schema.Reference
+	name, hex string
+}
+
+// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. A key whose rules cannot be read may
+// change rows that a rollback would miss, so it is a hazard.
+func mysqlReferences(ctx context.Context, conn Queryer, n name) (references []schema.Reference, hazards []schema.Hazard, err error) {
+	keys, err := mysqlForeignKeys(ctx, conn, n)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, key := range keys {
+		found, err := key.readRules(ctx, conn)
+		if err != nil {
+			return nil, nil, err
+		}
+		if found {
+			references = append(references, key.Reference)
+			continue
+		}
+		table := schema.MySQL.QuoteTable(key.Schema, key.Table)
+		reason := fmt.Sprintf("the foreign key %s of table %s may change other rows, and its rules cannot be read", key.name, table)
+		remedy := fmt.Sprintf("GRANT SELECT ON %s to this user; if that name is shown incorrectly, connect with the character set utf8mb4; "+
+			"if the table is being altered, try again", table)
+		hazards = append(hazards, schema.Hazard{Delete: true, Reason: reason, Remedy: remedy})
+		for _, column := range key.To {
+			hazards = append(hazards, schema.Hazard{Update: true, Column: column, Reason: reason, Remedy: remedy})
+		}
+	}
+	return references, hazards, nil
+}
+
+// mysqlForeignKeys lists the keys without their rules. They may be in any database of the server, so MariaDB opens all tables
+// for this query, and would do so once more for a join.
+func mysqlForeignKeys(ctx context.Context, conn Queryer, n name) (keys []mysqlForeignKey, err error) {
+	rows, err := unlimited{conn}.Query(ctx, `SELECT HEX(table_schema), HEX(table_name), HEX(constraint_name), constraint_name,
+		IF(HEX(table_schema) = HEX(DATABASE()), '', table_schema), table_name, column_name, referenced_column_name
+		FROM information_schema.key_column_usage WHERE referenced_table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?
+		ORDER BY 1, 3, 2, ordinal_position`, tableArgs(n)...)
+	if err != nil {
+		return nil, err
+	}
+	var last [3]string
+	for _, row := range rows {
+		r := record{values: row}
+		if id := [3]string{r.text(0), r.text(1), r.text(2)}; id != last {
+			keys, last = append(keys, mysqlForeignKey{schema.Reference{Schema: r.text(4), Table: r.text(5)}, r.text(3), r.text(2)}), id
+		}
+		column, to := r.text(6), r.text(7)
+		if r.err != nil {
+			return nil, r.err
+		}
+		key := &keys[len(keys)-1]
+		key.Columns, key.To = append(key.Columns, column), append(key.To, to)
+	}
+	return keys, nil
+}
+
+// readRules finds what the key does ON DELETE and ON UPDATE.
+func (k *mysqlForeignKey) readRules(ctx context.Context, conn Queryer) (found bool, err error) {
+	rows, err := unlimited{conn}.Query(ctx, `SELECT delete_rule, update_rule FROM information_schema.referential_constraints
+		WHERE constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? AND HEX(constraint_name) = ?`, k.Schema, k.Table, k.hex)
+	if err != nil {
+		return false, err
+	}
+	if len(rows) == 0 { // MariaDB shows them there only to users who may write to the whole database
+		return k.readDefinition(ctx, conn)
+	}
+	r := record{values: rows[0]}
+	k.OnDelete, k.OnUpdate = action(r.text(0)), action(r.text(1))
+	return true, r.err
+}
+
+// notShown are the errors of a table that the user may not see, or that is not there under its name.
+var notShown = []uint16{1044, 1049, 1103, 1142, 1146}
+
+// readDefinition takes the rules from the table's definition, in which each constraint has a line.
+func (k *mysqlForeignKey) readDefinition(ctx context.Context, conn Queryer) (found bool, err error) {
+	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(k.Schema, k.Table))
+	if refusal := (*mysql.MySQLError)(nil); errors.As(err, &refusal) && slices.Contains(notShown, refusal.Number) {
+		return false, nil
+	}
+	if err != nil || len(rows) == 0 {
+		return false, err
+	}
+	// The session's settings decide whether and how the name is quoted.
+	names := []string{schema.MySQL.Quote(k.name), `"` + strings.ReplaceAll(k.name, `"`, `""`) + `"`, k.name}
+	r := record{values: rows[0]}
+	for line := range strings.Lines(r.text(1)) {
+		if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(line, "  CONSTRAINT "+name+" FOREIGN KEY (") }) {
+			continue
+		}
+		rules := definedRules.FindStringSubmatch(line)
+		if rules == nil || found { // a second key has a name that reads the same in this character set
+			return false, nil
+		}
+		k.OnDelete, k.OnUpdate, found = action(rules[1]), action(rules[2]), true
+	}
+	return found, r.err
+}
+
+// definedRules is the end of a foreign key's line.
+var definedRules = regexp.MustCompile(`\)(?: ON DELETE (CASCADE|SET NULL|RESTRICT|NO ACTION))?(?: ON UPDATE (CASCADE|SET NULL|RESTRICT|NO ACTION))?,?\n$`)
