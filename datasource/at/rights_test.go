@@ -221,11 +221,18 @@ func TestForeignKeysWithRightsOnSingleTables(t *testing.T) {
 		limited.tc.rollback(x)
 		require.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
 
+		if !strings.Contains(e.dump("SELECT VERSION()"), "MariaDB") {
+			return
+		}
+		// The definition is shown with any right, but a rollback could not read the rows.
 		limited = e.as(all+"undo_log TO USER", all+"parent TO USER", "GRANT INSERT ON child TO USER")
 		ctx, x = limited.global()
 		limited.exec(ctx, "UPDATE parent SET n = 1 WHERE id = 1")
-		_, err := limited.db.ExecContext(ctx, "DELETE FROM parent WHERE id = 1")
-		require.ErrorContains(t, err, "child")
+		for _, statement := range []string{"DELETE FROM parent WHERE id = 1", "INSERT INTO parent VALUES (3, 0)"} {
+			_, err := limited.db.ExecContext(ctx, statement)
+			require.ErrorIs(t, err, sqlparse.ErrUnsupported, statement)
+			require.ErrorContains(t, err, "GRANT SELECT ON `child`")
+		}
 		limited.tc.rollback(x)
 		assert.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
 	}))

@@ -47,7 +47,7 @@ func readMySQL(ctx context.Context, session Queryer, n name) (*schema.Table, err
 		return nil, err
 	}
 	var unread []schema.Hazard
-	if t.References, unread, err = mysqlReferences(ctx, session, n); err != nil {
+	if t.References, unread, err = mysqlReferences(ctx, session, n, t); err != nil {
 		return nil, err
 	}
 	hazards, err := mysqlHazards(ctx, conn, n, t)

@@ -259,7 +259,7 @@ func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 		p, err = meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
 		require.NoError(t, err)
 		require.Len(t, p.Hazards, 2)
-		assert.True(t, p.Hazards[0].Delete)
+		assert.True(t, p.Hazards[0].Insert && p.Hazards[0].Delete)
 		assert.Contains(t, p.Hazards[0].Remedy, "character set utf8mb4")
 		assert.Equal(t, "id", p.Hazards[1].Column)
 	})

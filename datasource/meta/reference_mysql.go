@@ -20,9 +20,9 @@ type mysqlForeignKey struct {
 	name, hex string
 }
 
-// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. A key whose rules cannot be read may
-// change rows that a rollback would miss, so it is a hazard.
-func mysqlReferences(ctx context.Context, conn Queryer, n name) (references []schema.Reference, hazards []schema.Hazard, err error) {
+// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. A key whose rules or rows cannot be read is a
+// hazard: it may change rows that a rollback would miss, and the rollback of an INSERT could delete rows of others through it.
+func mysqlReferences(ctx context.Context, conn Queryer, n name, t *schema.Table) (references []schema.Reference, hazards []schema.Hazard, err error) {
 	keys, err := mysqlForeignKeys(ctx, conn, n)
 	if err != nil {
 		return nil, nil, err
@@ -37,11 +37,14 @@ func mysqlReferences(ctx context.Context, conn Queryer, n name) (references []sc
 			continue
 		}
 		table := schema.MySQL.QuoteTable(key.Schema, key.Table)
-		reason := fmt.Sprintf("the foreign key %s of table %s may change other rows, and its rules cannot be read", key.name, table)
+		reason := fmt.Sprintf("the foreign key %s of table %s may change other rows, and its rules or rows cannot be read", key.name, table)
 		remedy := fmt.Sprintf("GRANT SELECT ON %s to this user; if that name is shown incorrectly, connect with the character set utf8mb4; "+
 			"if the table is being altered, try again", table)
-		hazards = append(hazards, schema.Hazard{Delete: true, Reason: reason, Remedy: remedy})
+		hazards = append(hazards, schema.Hazard{Insert: true, Delete: true, Reason: reason, Remedy: remedy})
 		for _, column := range key.To {
+			if c, _ := t.Column(column); c.Generated { // any assignment may change it
+				column = ""
+			}
 			hazards = append(hazards, schema.Hazard{Update: true, Column: column, Reason: reason, Remedy: remedy})
 		}
 	}
@@ -89,17 +92,22 @@ func (k *mysqlForeignKey) readRules(ctx context.Context, conn Queryer) (found bo
 	return true, r.err
 }
 
-// notShown are the errors of a table that the user may not see, or that is not there under its name.
-var notShown = []uint16{1044, 1049, 1103, 1142, 1146}
-
-// readDefinition takes the rules from the table's definition, in which each constraint has a line.
-func (k *mysqlForeignKey) readDefinition(ctx context.Context, conn Queryer) (found bool, err error) {
-	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(k.Schema, k.Table))
-	if refusal := (*mysql.MySQLError)(nil); errors.As(err, &refusal) && slices.Contains(notShown, refusal.Number) {
-		return false, nil
+// unlessHidden drops the errors of a table that the user may not read, or that is not there under its name.
+func unlessHidden(err error) error {
+	var refusal *mysql.MySQLError
+	if errors.As(err, &refusal) && slices.Contains([]uint16{1044, 1049, 1103, 1142, 1143, 1146}, refusal.Number) {
+		return nil
 	}
+	return err
+}
+
+// readDefinition takes the rules from the table's definition, in which each constraint has a line. A key with an action
+// counts as found only if the user may read its rows.
+func (k *mysqlForeignKey) readDefinition(ctx context.Context, conn Queryer) (found bool, err error) {
+	table := schema.MySQL.QuoteTable(k.Schema, k.Table)
+	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+table)
 	if err != nil || len(rows) == 0 {
-		return false, err
+		return false, unlessHidden(err)
 	}
 	// The session's settings decide whether and how the name is quoted.
 	names := []string{schema.MySQL.Quote(k.name), `"` + strings.ReplaceAll(k.name, `"`, `""`) + `"`, k.name}
@@ -114,7 +122,11 @@ func (k *mysqlForeignKey) readDefinition(ctx context.Context, conn Queryer) (fou
 		}
 		k.OnDelete, k.OnUpdate, found = action(rules[1]), action(rules[2]), true
 	}
-	return found, r.err
+	if r.err != nil || k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction {
+		return found, r.err
+	}
+	_, err = conn.Query(ctx, "SELECT * FROM "+table+" LIMIT 0") // any right shows the definition
+	return err == nil, unlessHidden(err)
 }
 
 // definedRules is the end of a foreign key's line.
