@@ -16,8 +16,8 @@ func TestUnmodifiedJavaClientOverGRPC(t *testing.T) {
 	t.Parallel()
 	tc := testenv.Qiao(t)
 	java := Start(t, tc.Address(), "java-grpc", "transport.protocol=grpc")
-	assert.Contains(t, tc.Log(), "transport=grpc application=java-grpc")
 	t.Run("begin and decide without branches", func(t *testing.T) { testNoBranches(t, java) })
+	assert.Contains(t, tc.Log(), "transport=grpc application=java-grpc")
 	t.Run("TCC", func(t *testing.T) { testTCC(t, java) })
 	server := testenv.MySQLServers()[0] // the transport makes no difference to a database
 	t.Run("AT restores rows on "+server.Name, func(t *testing.T) { testAT(t, java, server) })

@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/internal/promtext"
 	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -25,7 +26,7 @@ import (
 func TestJavaBranchesOfAnotherNode(t *testing.T) {
 	t.Parallel()
 	testenv.NeedJava(t)
-	flags := append(testenv.StoreFlags(t, testenv.MariaDB(t)), "--retry-after", "1h", "--retry-max", "1h")
+	flags := append(testenv.StoreFlags(t, testenv.MariaDB(t)), "--retry-after", "1h", "--retry-max", "1h", "--answer-timeout", "10m")
 	a, b := testenv.Qiao(t, flags...), testenv.Qiao(t, flags...)
 	tap, hessian := startTap(t, a.Address()), encoding{"hessian", "none"}
 	java := Start(t, tap.address, "java-service", hessian.settings()...)
@@ -44,12 +45,19 @@ func TestJavaBranchesOfAnotherNode(t *testing.T) {
 
 	buy := func(end error) (branch int64, err error) {
 		java.Must(Command{"op": "events"})
-		return branch, shop.TM().Run(t.Context(), tm.Options{Name: "buy", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
-			x := xid.FromContext(ctx)
+		var x string
+		err = shop.TM().Run(t.Context(), tm.Options{Name: "buy", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+			x = xid.FromContext(ctx)
 			branch = java.Must(Command{"op": "try", "xid": x, "name": "debit"}).Branch
 			java.Must(Command{"op": "sql", "xid": x, "datasource": "db", "statements": transfer})
 			return end
 		})
+		// A slow branch may end after the caller has its answer. No order is repeated meanwhile.
+		require.Eventually(t, func() bool {
+			status, err := shop.TM().Status(t.Context(), x)
+			return err == nil && (status == protocol.StatusCommitted || status == protocol.StatusRollbacked)
+		}, patience, 20*time.Millisecond)
+		return branch, err
 	}
 	failed := errors.New("no stock")
 	branch, err := buy(failed)

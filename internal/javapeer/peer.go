@@ -12,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -182,38 +181,6 @@ func (p *Peer) stop() {
 	if p.t.Failed() {
 		p.t.Logf("log of the Java client:\n%s", p.log.String())
 	}
-}
-
-// Do gives a command and returns its answer.
-//
-// Java closes a connection on which it has heard nothing for 15 seconds, as can happen on a busy machine, and so loses the answer that it
-// waits for. A request of the transaction manager is then made again, as Seata's own template does.
-func (p *Peer) Do(c Command) Answer {
-	p.t.Helper()
-	for attempt := 1; ; attempt++ {
-		logged := p.log.len()
-		p.Write(c)
-		a := p.Read()
-		lost := strings.Contains(a.Error, "RPC timeout") && strings.Contains(p.log.String()[logged:], closedAsIdle)
-		if !lost || !slices.Contains(repeatable, c["op"]) || attempt == 3 {
-			return a
-		}
-		p.t.Logf("%v: the Java client has closed its connection as idle, and asks again", c)
-	}
-}
-
-const closedAsIdle = "] read idle."
-
-var repeatable = []any{"begin", "commit", "rollback", "status"}
-
-// Must is Do for a command that has to succeed.
-func (p *Peer) Must(c Command) Answer {
-	p.t.Helper()
-	a := p.Do(c)
-	if a.Error != "" {
-		p.t.Fatalf("%v: %s", c, a.Error)
-	}
-	return a
 }
 
 // Write gives a command whose answer is read later.

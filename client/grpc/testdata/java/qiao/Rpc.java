@@ -100,6 +100,8 @@ public final class Rpc {
                 DruidDataSource d = new DruidDataSource();
                 d.setUrl(c.getString("url"));
                 d.setDriverClassName("com.mysql.cj.jdbc.Driver");
+                d.setFailFast(true);
+                d.setConnectionErrorRetryAttempts(0);
                 db = new DataSourceProxy(d);
                 server = NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0))
                         .intercept(new ServerTransactionInterceptor())
