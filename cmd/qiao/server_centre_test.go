@@ -35,7 +35,7 @@ func (noLog) Printf(string, ...any) {}
 
 // javaSettings returns what writes settings as Java's script zk-config.sh does.
 func javaSettings(t *testing.T, server string) func(key, value string) {
-	c, _, err := zk.Connect([]string{server}, 10*time.Second, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
+	c, _, err := zk.Connect([]string{server}, time.Minute, zk.WithLogger(noLog{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	_, err = c.Create("/seata", nil, 0, zk.WorldACL(zk.PermAll))

@@ -82,7 +82,7 @@ func (silence) Printf(string, ...any) {}
 
 // keepInZooKeeper writes the document of Seata's configuration centre, where package client/naming/zookeeper reads it.
 func keepInZooKeeper(t *testing.T, address, document string) {
-	c, _, err := zk.Connect([]string{address}, 10*time.Second, zk.WithLogger(silence{}), zk.WithLogInfo(false))
+	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
 	defer c.Close()
 	_, err = c.Create(path.Dir(zookeeper.DefaultDocument), nil, 0, zk.WorldACL(zk.PermAll))

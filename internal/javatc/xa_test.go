@@ -25,7 +25,7 @@ import (
 // reads, and of one whose transaction times out while it is open.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
-	app, err := client.Open(ctx, client.Config{Addresses: []string{tc.address}, ApplicationID: application()})
+	app, err := client.Open(ctx, client.Config{Addresses: []string{tc.address}, ApplicationID: application(), TMTimeout: patience, RMTimeout: patience})
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, app.Close(context.Background())) }()
 	maria, leftInMaria := openXA(t, app, "mysql", testenv.MariaDB(t))

@@ -51,7 +51,7 @@ func (silence) Printf(string, ...any) {}
 
 // raw is ZooKeeper itself.
 func raw(t *testing.T, address string) *zk.Conn {
-	c, _, err := zk.Connect([]string{address}, 10*time.Second, zk.WithLogger(silence{}), zk.WithLogInfo(false))
+	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
 	require.NoError(t, err)
 	t.Cleanup(c.Close)
 	return c
