@@ -265,6 +265,21 @@ func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 	})
 }
 
+// An assignment to any column may change a generated one, and with it the rows of a foreign key that cannot be read.
+func TestMariaDBUnreadableReferenceToAGeneratedColumn(t *testing.T) {
+	dsn := testenv.MariaDB(t)
+	open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY, n INT, twice INT AS (2 * n) STORED, UNIQUE (twice))",
+		"CREATE TABLE 表 (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (twice))")
+	cfg, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	cfg.Collation = "latin1_swedish_ci"
+	p, err := meta.New(schema.MySQL).Table(t.Context(), open(t, "mysql", cfg.FormatDSN()), "", "p")
+	require.NoError(t, err)
+	require.Len(t, p.Hazards, 2)
+	assert.True(t, p.Hazards[1].Update)
+	assert.Empty(t, p.Hazards[1].Column, "every UPDATE is refused")
+}
+
 // catalogueWithoutRules is MariaDB to a user who has rights on single tables.
 type catalogueWithoutRules struct{ meta.Queryer }
 
