@@ -3,6 +3,7 @@
 package javapeer
 
 import (
+	"context"
 	"slices"
 	"strings"
 	"time"
@@ -45,8 +46,15 @@ func (p *Peer) repeatWhile(c Command, last Answer, preliminary func(Answer) bool
 	if preliminary(last) {
 		p.t.Logf("the Java client has answered %+v; waiting for another answer to %v", last, c)
 	}
-	for deadline := time.Now().Add(patience); preliminary(last) && time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		last = p.ask(c)
+	ctx, cancel := context.WithTimeout(p.t.Context(), patience)
+	defer cancel()
+	for preliminary(last) {
+		select {
+		case <-time.After(100 * time.Millisecond):
+			last = p.ask(c)
+		case <-ctx.Done():
+			return last
+		}
 	}
 	return last
 }
