@@ -97,12 +97,14 @@ func TestDoctorEndsPreparedBranchesThatNobodyKnows(t *testing.T) {
 	t.Parallel()
 	server := startServerProcess(t, t.TempDir())
 	encode := base64.StdEncoding.EncodeToString
+	// MariaDB lists the prepared branches of all its databases, so on a shared server the doctor would name those of other packages' tests.
+	mariaDB := testenv.OwnMySQLServers()[0].Database
 	for driver, test := range map[string]struct {
 		source  func(testing.TB) string
 		prepare []string
 		end     string
 	}{
-		"mysql": {testenv.MariaDB, []string{"XA START 'tc:8091:7','-8',9752", "INSERT INTO t VALUES (1)", "XA END 'tc:8091:7','-8',9752", "XA PREPARE 'tc:8091:7','-8',9752"}, "XA ROLLBACK "},
+		"mysql": {mariaDB, []string{"XA START 'tc:8091:7','-8',9752", "INSERT INTO t VALUES (1)", "XA END 'tc:8091:7','-8',9752", "XA PREPARE 'tc:8091:7','-8',9752"}, "XA ROLLBACK "},
 		"pgx":   {testenv.PostgreSQL, []string{"BEGIN", "INSERT INTO t VALUES (1)", "PREPARE TRANSACTION '9752_" + encode([]byte("tc:8091:7")) + "_" + encode([]byte("-8")) + "'"}, "ROLLBACK PREPARED "},
 	} {
 		dsn := test.source(t)
