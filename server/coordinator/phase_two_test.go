@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -56,6 +57,34 @@ func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 		commit := b.ask(java, commitOf(xid)).message().(*protocol.GlobalCommitResult)
 		require.Equal(t, protocol.StatusTimeoutRollbackFailed, commit.Status)
 	})
+}
+
+// Two servers give the same order, and the other one ends the transaction. The caller does not wait for its time-out.
+func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
+	for outcome, want := range map[protocol.BranchStatus]protocol.GlobalStatus{
+		protocol.BranchPhaseTwoRollbacked:                protocol.StatusRollbacked,
+		protocol.BranchPhaseTwoRollbackFailedUnretryable: protocol.StatusRollbackFailed,
+	} {
+		withOthers(t, shortTimes, func(t *testing.T, b *bench) {
+			other := b.node(shortTimes)
+			defer other.Close()
+			xid := b.begin(time.Minute)
+			b.register(xid, protocol.TypeTCC, "credit", "")
+			a := b.ask(java, rollbackOf(xid))
+			other.Act(xid, operator.Action{Kind: operator.Retry, Reason: "test"}, "", func(err error) { assert.NoError(t, err) })
+			synctest.Wait()
+			orders := b.rms.taken()
+			require.Len(t, orders, 2)
+			orders[1].answer(orders[1].result(outcome), nil)
+			synctest.Wait()
+			require.Zero(t, a.times())
+
+			orders[0].answer(orders[0].result(outcome), nil)
+			synctest.Wait()
+			require.Equal(t, 1, a.times())
+			require.Equal(t, want, a.message().(*protocol.GlobalRollbackResult).Status)
+		})
+	}
 }
 
 // A round that takes too long: the caller is told that it goes on, once.
