@@ -192,7 +192,7 @@ func (l *lane) retire() {
 	}
 	r := &l.run
 	r.stepper.Reset()
-	r.state, r.folded = nil, folded{effects: r.folded.effects[:0]}
+	r.state, r.expected, r.folded = nil, nil, folded{effects: r.folded.effects[:0]}
 	l.shard, l.xid, l.waiters = nil, "", nil
 	l.c.unused.Put(l)
 }

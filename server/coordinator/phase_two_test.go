@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -85,6 +86,48 @@ func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 			require.Equal(t, want, a.message().(*protocol.GlobalRollbackResult).Status)
 		})
 	}
+}
+
+// Two servers give the same order, and the one that has the answer first goes on to the next branch. The caller hears that the rollback
+// goes on if that is the other server, and how it has ended if it is its own.
+func TestCallerWaitsWhileItsOwnServerGivesOrders(t *testing.T) {
+	rollBackTwice := func(t *testing.T, b *bench, second *Coordinator) (a *answer, xid string) {
+		xid = b.begin(time.Minute)
+		b.register(xid, protocol.TypeTCC, "credit", "")
+		b.register(xid, protocol.TypeTCC, "debit", "")
+		a = b.ask(java, rollbackOf(xid))
+		second.Act(xid, operator.Action{Kind: operator.Retry, Reason: "test"}, "", func(err error) { assert.NoError(t, err) })
+		synctest.Wait()
+		orders := b.rms.taken()
+		require.Len(t, orders, 2)
+		for _, o := range slices.Backward(orders) {
+			require.Zero(t, a.times())
+			o.done()
+			synctest.Wait()
+		}
+		return a, xid
+	}
+	endLastBranch := func(t *testing.T, b *bench) {
+		orders := b.rms.taken()
+		require.Len(t, orders, 1)
+		orders[0].done()
+		synctest.Wait()
+	}
+	withOthers(t, shortTimes, func(t *testing.T, b *bench) {
+		other := b.node(shortTimes)
+		defer other.Close()
+		a, xid := rollBackTwice(t, b, other)
+		require.Equal(t, 1, a.times())
+		require.Contains(t, []protocol.GlobalStatus{protocol.StatusRollbacking, protocol.StatusRollbackRetrying}, a.message().(*protocol.GlobalRollbackResult).Status)
+		endLastBranch(t, b)
+		require.Equal(t, protocol.StatusRollbacked, b.status(xid))
+	})
+	inBubble(t, shortTimes, func(t *testing.T, b *bench) {
+		a, _ := rollBackTwice(t, b, b.c)
+		require.Zero(t, a.times())
+		endLastBranch(t, b)
+		require.Equal(t, protocol.StatusRollbacked, a.message().(*protocol.GlobalRollbackResult).Status)
+	})
 }
 
 // A round that takes too long: the caller is told that it goes on, once.

@@ -20,14 +20,15 @@ type round struct {
 	answers     txn.Answers
 }
 
-// dispatch gives the orders of a Send.
-func (c *Coordinator) dispatch(x string, s txn.Send) {
+// dispatch gives the orders of a Send, and returns the event that will bring their answers.
+func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 	r := &round{c: c, xid: x, outstanding: len(s.Orders), answers: txn.Answers{Rollback: s.Rollback, Answers: make([]txn.Answer, 0, len(s.Orders))}}
 	c.stats.orders.Add(uint64(len(s.Orders)))
 	for i := range s.Orders {
 		c.waits.ordered(s.Orders[i].ResourceID, x)
 		c.queues.send(&s.Orders[i], r)
 	}
+	return &r.answers
 }
 
 // end takes what came back for an order.

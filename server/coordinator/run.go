@@ -33,6 +33,8 @@ type run struct {
 	// moves counts how often the calls were decided again because another node
 	// was faster.
 	moves int
+	// expected is the event that brings the answers to the orders that this node gave last.
+	expected txn.Event
 	// applied is lane.applied, ended is lane.beginEnded, made once.
 	applied, ended func(error)
 }
@@ -294,7 +296,7 @@ func (l *lane) release() {
 			case txn.Settled:
 				l.settle(e.Status)
 			case txn.Send:
-				l.c.order(l.xid, e, f.at)
+				l.order(e, f.at)
 			case txn.Decided:
 				l.c.locks.decided(l.xid, e.Status)
 				moved = true
@@ -314,6 +316,11 @@ func (l *lane) release() {
 		if !replied {
 			r.call.answer(txn.Reply{}, nil)
 		}
+		// The answers have led to no further order. If that is because another node was faster, no later event would wake a caller here.
+		if r.call.event == l.run.expected {
+			l.run.expected = nil
+			l.settle(txn.Status(f.next))
+		}
 	}
 	clear(f.effects)
 	f.batch = nil
@@ -326,12 +333,13 @@ func (l *lane) release() {
 // order gives the orders that were decided at a moment, unless this node has
 // stood still for so long since that the due-loop, here or on another node,
 // gives them again: what was decided may have moved on.
-func (c *Coordinator) order(x string, s txn.Send, decidedAt int64) {
+func (l *lane) order(s txn.Send, decidedAt int64) {
+	c := l.c
 	if c.nowMillis()-decidedAt > c.cfg.Current.Load().AnswerMillis {
 		c.stats.withheld.Add(uint64(len(s.Orders)))
 		return
 	}
-	c.dispatch(x, s)
+	l.run.expected = c.dispatch(l.xid, s)
 }
 
 func (one call) answer(r txn.Reply, err error) { one.from.told(r, err) }
