@@ -51,7 +51,7 @@ func (p *Peer) repeatWhile(c Command, last Answer, preliminary func(Answer) bool
 	for preliminary(last) {
 		select {
 		case <-time.After(100 * time.Millisecond):
-			last = p.ask(c)
+			last = p.Do(c)
 		case <-ctx.Done():
 			return last
 		}
