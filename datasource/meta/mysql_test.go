@@ -240,16 +240,21 @@ func TestMariaDBReferencesWithSimilarNames(t *testing.T) {
 	}, p.References)
 }
 
+// openLatin1 opens a connection whose character set has no Chinese characters.
+func openLatin1(t *testing.T, dsn string) pool {
+	cfg, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	cfg.Collation = "latin1_swedish_ci"
+	return open(t, "mysql", cfg.FormatDSN())
+}
+
 // A foreign key that may delete rows is read whole, or deletes are refused.
 func TestMySQLReferencesInAnotherCharacterSet(t *testing.T) {
 	onMySQL(t, func(t *testing.T, server testenv.MySQLServer) {
 		dsn := server.Database(t)
 		db := open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY)",
 			"CREATE TABLE c (id INT PRIMARY KEY, CONSTRAINT 键 FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE)")
-		cfg, err := mysql.ParseDSN(dsn)
-		require.NoError(t, err)
-		cfg.Collation = "latin1_swedish_ci"
-		latin := open(t, "mysql", cfg.FormatDSN())
+		latin := openLatin1(t, dsn)
 		p, err := meta.New(schema.MySQL).Table(t.Context(), latin, "", "p")
 		require.NoError(t, err)
 		assert.Equal(t, []schema.Reference{{Table: "c", Columns: []string{"id"}, To: []string{"id"}, OnDelete: schema.Cascade}}, p.References)
@@ -270,10 +275,7 @@ func TestMariaDBUnreadableReferenceToAGeneratedColumn(t *testing.T) {
 	dsn := testenv.MariaDB(t)
 	open(t, "mysql", dsn, "CREATE TABLE p (id INT PRIMARY KEY, n INT, twice INT AS (2 * n) STORED, UNIQUE (twice))",
 		"CREATE TABLE 表 (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES p (twice))")
-	cfg, err := mysql.ParseDSN(dsn)
-	require.NoError(t, err)
-	cfg.Collation = "latin1_swedish_ci"
-	p, err := meta.New(schema.MySQL).Table(t.Context(), open(t, "mysql", cfg.FormatDSN()), "", "p")
+	p, err := meta.New(schema.MySQL).Table(t.Context(), openLatin1(t, dsn), "", "p")
 	require.NoError(t, err)
 	require.Len(t, p.Hazards, 2)
 	assert.True(t, p.Hazards[1].Update)

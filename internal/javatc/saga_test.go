@@ -92,15 +92,7 @@ func newTravel(t *testing.T, tc *coordinator, answer map[string][]error) *travel
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))
 	w.db = db
-	w.app, err = client.Open(t.Context(), client.Config{
-		Addresses: []string{tc.address}, ApplicationID: application(), TMTimeout: patience, RMTimeout: patience, Logger: slog.New(slog.DiscardHandler),
-	})
-	require.NoError(t, err)
-	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
-		defer cancel()
-		require.NoError(t, w.app.Close(ctx))
-	})
+	w.app = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application()})
 	return w
 }
 

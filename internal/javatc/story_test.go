@@ -154,7 +154,7 @@ func newEnv(t *testing.T, tc *coordinator, cfg client.Config) *env {
 	e.plainOther = e.books("sqlite", file)
 	e.app = e.open(cfg)
 	e.participantID = application()
-	e.participant = e.openClient(client.Config{Addresses: []string{tc.address}, ApplicationID: e.participantID})
+	e.participant = openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: e.participantID})
 	e.db, e.other = e.join(e.app, "mysql", e.dsn), e.join(e.app, "sqlite", file)
 	var err error
 	e.resource, err = datasource.MySQLResourceID(e.dsn)
@@ -169,31 +169,32 @@ func (e *env) open(cfg client.Config) *client.Client {
 	if cfg.Addresses == nil {
 		cfg.Addresses = []string{e.relay.Address()}
 	}
-	return e.openClient(cfg)
+	return openClient(e.t, cfg)
 }
 
 // openOther opens a client of another application, not behind the relay.
 func (e *env) openOther() *client.Client {
 	e.t.Helper()
-	return e.openClient(client.Config{Addresses: []string{e.tc.address}, ApplicationID: application()})
+	return openClient(e.t, client.Config{Addresses: []string{e.tc.address}, ApplicationID: application()})
 }
 
 // application names one. A Java coordinator takes all processes of an
 // application on a host for equal, so each story has its own.
 func application() string { return "go-service-" + rand.Text() }
 
-func (e *env) openClient(cfg client.Config) *client.Client {
-	e.t.Helper()
+// openClient opens a client that waits long for its answers, until the test ends.
+func openClient(t *testing.T, cfg client.Config) *client.Client {
+	t.Helper()
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
 	cfg.TMTimeout, cfg.RMTimeout = cmp.Or(cfg.TMTimeout, patience), cmp.Or(cfg.RMTimeout, patience)
-	c, err := client.Open(e.t.Context(), cfg)
-	require.NoError(e.t, err)
-	e.t.Cleanup(func() {
+	c, err := client.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		assert.NoError(e.t, c.Close(ctx))
+		assert.NoError(t, c.Close(ctx))
 	})
 	return c
 }

@@ -25,9 +25,7 @@ import (
 // reads, and of one whose transaction times out while it is open.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
-	app, err := client.Open(ctx, client.Config{Addresses: []string{tc.address}, ApplicationID: application(), TMTimeout: patience, RMTimeout: patience})
-	require.NoError(t, err)
-	defer func() { assert.NoError(t, app.Close(context.Background())) }()
+	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application()})
 	maria, leftInMaria := openXA(t, app, "mysql", testenv.MariaDB(t))
 	postgres, leftInPostgres := openXA(t, app, "pgx", testenv.PostgreSQL(t))
 	run := func(timeout time.Duration, work func(ctx context.Context) error) (x string, err error) {
