@@ -60,7 +60,8 @@ func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 	})
 }
 
-// Two servers give the same order, and the other one ends the transaction. The caller does not wait for its time-out.
+// Two servers give the same order, and the other one ends the transaction. The caller waits neither for its time-out nor for the answer
+// to an order that its own server has repeated.
 func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 	for outcome, want := range map[protocol.BranchStatus]protocol.GlobalStatus{
 		protocol.BranchPhaseTwoRollbacked:                protocol.StatusRollbacked,
@@ -72,11 +73,13 @@ func TestCallerHearsOfAnEndAtAnotherServer(t *testing.T) {
 			xid := b.begin(time.Minute)
 			b.register(xid, protocol.TypeTCC, "credit", "")
 			a := b.ask(java, rollbackOf(xid))
-			other.Act(xid, operator.Action{Kind: operator.Retry, Reason: "test"}, "", func(err error) { assert.NoError(t, err) })
-			synctest.Wait()
+			for _, c := range []*Coordinator{b.c, other} {
+				c.Act(xid, operator.Action{Kind: operator.Retry, Reason: "test"}, "", func(err error) { assert.NoError(t, err) })
+				synctest.Wait()
+			}
 			orders := b.rms.taken()
-			require.Len(t, orders, 2)
-			orders[1].answer(orders[1].result(outcome), nil)
+			require.Len(t, orders, 3)
+			orders[2].answer(orders[2].result(outcome), nil)
 			synctest.Wait()
 			require.Zero(t, a.times())
 

@@ -83,7 +83,7 @@ var table = [...][]transition{
 		{on: onRegister, when: noStep, do: []action{refuseDecided}},
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
-		{on: onAnswers},
+		{on: onAnswers, do: []action{settle}}, // as for a finished one
 		{on: onTick, when: foreign, do: []action{setAside}},
 		{on: onTick},
 	}, registrations, operations, reports, sagaReports),
@@ -94,7 +94,7 @@ var table = [...][]transition{
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onSagaReport, do: []action{reply}},
-		{on: onAnswers},
+		{on: onAnswers, do: []action{settle}}, // another server has ended it, and a caller may wait at this one
 		{on: onTick},
 		{on: onOperate, do: []action{refuseEnded}},
 	},
