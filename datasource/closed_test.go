@@ -3,13 +3,13 @@ package datasource_test
 import (
 	"context"
 	"database/sql"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
@@ -18,13 +18,13 @@ import (
 // A process that has closed its database and goes on leaves what is to be done there to another process of its application.
 func TestOrdersForAClosedDatabase(t *testing.T) {
 	t.Parallel()
-	file, address := filepath.Join(t.TempDir(), "shop.db"), servertest.Start(t)
-	prepared(t, "sqlite", file)
+	dsn, address := testenv.SQLite(t), servertest.Start(t)
+	prepared(t, "sqlite", dsn)
 	process := func() (*tm.Manager, *sql.DB) {
 		c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop"})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
-		db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: file})
+		db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 		require.NoError(t, err)
 		t.Cleanup(func() { require.NoError(t, db.Close()) })
 		return c.TM(), db

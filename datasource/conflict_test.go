@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -17,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -27,8 +27,8 @@ import (
 func hats(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
 	t.Helper()
 	ctx := t.Context()
-	file := filepath.Join(t.TempDir(), "shop.db")
-	plain, err := sql.Open("sqlite", file)
+	dsn := testenv.SQLite(t)
+	plain, err := sql.Open("sqlite", dsn)
 	require.NoError(t, err)
 	require.NoError(t, datasource.CreateUndoTable(ctx, plain, datasource.SQLite))
 	_, err = plain.Exec("CREATE TABLE stock (item TEXT PRIMARY KEY, n INT); INSERT INTO stock VALUES ('hat', 5)")
@@ -37,7 +37,7 @@ func hats(t *testing.T, cfg datasource.Config) (c *client.Client, db *sql.DB) {
 	c, err = client.Open(ctx, client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
-	cfg.Driver, cfg.DSN = "sqlite", file
+	cfg.Driver, cfg.DSN = "sqlite", dsn
 	db, err = datasource.Open(ctx, c.RM(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })

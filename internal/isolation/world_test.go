@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
-	"path/filepath"
 	"testing"
 	"time"
 
@@ -30,10 +29,7 @@ type place struct{ name, driver, dsn string }
 // places are two SQLite files and a database on MariaDB, each with the tables.
 func places(t *testing.T, tables ...string) []place {
 	t.Helper()
-	file := func() string {
-		return filepath.Join(t.TempDir(), "test.db") + "?_pragma=journal_mode(wal)&_pragma=synchronous(off)"
-	}
-	all := []place{{"SQLite 1", "sqlite", file()}, {"SQLite 2", "sqlite", file()}, {"MariaDB", "mysql", testenv.MariaDB(t)}}
+	all := []place{{"SQLite 1", "sqlite", testenv.SQLite(t)}, {"SQLite 2", "sqlite", testenv.SQLite(t)}, {"MariaDB", "mysql", testenv.MariaDB(t)}}
 	for _, p := range all {
 		db, err := sql.Open(p.driver, p.dsn)
 		require.NoError(t, err)

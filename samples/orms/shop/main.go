@@ -58,10 +58,12 @@ func run(ctx context.Context, coordinator, dir string) error {
 
 // open gives GORM a database that takes part in global transactions.
 func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) {
-	if err := createUndoTable(ctx, file); err != nil {
+	// The undo records of committed transactions are deleted in the background, and the shop's statements have to wait for that.
+	dsn := file + "?_pragma=busy_timeout(10000)"
+	if err := createUndoTable(ctx, dsn); err != nil {
 		return nil, err
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: file})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	if err != nil {
 		return nil, err
 	}
@@ -69,8 +71,8 @@ func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) 
 }
 
 // createUndoTable belongs into a service's migrations.
-func createUndoTable(ctx context.Context, file string) error {
-	db, err := sql.Open("sqlite", file)
+func createUndoTable(ctx context.Context, dsn string) error {
+	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
 		return err
 	}

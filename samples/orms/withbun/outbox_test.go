@@ -3,7 +3,6 @@ package withbun_test
 import (
 	"context"
 	"database/sql"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/outbox"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	. "github.com/qiao-tx/qiao/samples/orms/withbun"
@@ -21,8 +21,8 @@ import (
 // A message that is put through bun waits for the global transaction, as through database/sql. bun writes the arguments into the statement
 // by itself.
 func TestMessages(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "shop.db")
-	plain, err := sql.Open("sqlite", file)
+	dsn := testenv.SQLite(t)
+	plain, err := sql.Open("sqlite", dsn)
 	require.NoError(t, err)
 	defer plain.Close()
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.SQLite))
@@ -30,7 +30,7 @@ func TestMessages(t *testing.T) {
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	defer c.Close(context.Background())
-	opened, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: file})
+	opened, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	require.NoError(t, err)
 	defer opened.Close()
 	db, err := Open(opened, "SQLite")
