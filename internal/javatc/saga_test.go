@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"sync"
 	"testing"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -87,7 +87,7 @@ var (
 func newTravel(t *testing.T, tc *coordinator, answer map[string][]error) *travel {
 	t.Helper()
 	w := &travel{t: t, answer: maps.Clone(answer)}
-	db, err := sql.Open("sqlite", filepath.Join(t.TempDir(), "saga.db")+"?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)")
+	db, err := sql.Open("sqlite", testenv.SQLite(t))
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	require.NoError(t, sagalog.CreateTables(t.Context(), db))

@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -150,7 +149,7 @@ func newEnv(t *testing.T, tc *coordinator, cfg client.Config) *env {
 	e := &env{t: t, tc: tc, relay: relay.New(t), dsn: testenv.MariaDB(t)}
 	e.relay.LeadTo(tc.address)
 	e.plain = e.books("mysql", e.dsn)
-	file := filepath.Join(t.TempDir(), "other.db") + "?_pragma=journal_mode(wal)&_pragma=busy_timeout(60000)"
+	file := testenv.SQLite(t)
 	e.plainOther = e.books("sqlite", file)
 	e.app = e.open(cfg)
 	e.participantID = application()

@@ -7,6 +7,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -25,7 +26,7 @@ import (
 // reads, and of one whose transaction times out while it is open.
 func testXA(t *testing.T, tc *coordinator) {
 	ctx := t.Context()
-	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application()})
+	app := openClient(t, client.Config{Addresses: []string{tc.address}, ApplicationID: application(), Logger: slog.Default()})
 	maria, leftInMaria := openXA(t, app, "mysql", testenv.MariaDB(t))
 	postgres, leftInPostgres := openXA(t, app, "pgx", testenv.PostgreSQL(t))
 	run := func(timeout time.Duration, work func(ctx context.Context) error) (x string, err error) {
