@@ -121,7 +121,7 @@ func TestCallerWaitsWhileItsOwnServerGivesOrders(t *testing.T) {
 		defer other.Close()
 		a, xid := rollBackTwice(t, b, other)
 		require.Equal(t, 1, a.times())
-		require.Contains(t, []protocol.GlobalStatus{protocol.StatusRollbacking, protocol.StatusRollbackRetrying}, a.message().(*protocol.GlobalRollbackResult).Status)
+		require.Equal(t, protocol.StatusRollbacking, a.message().(*protocol.GlobalRollbackResult).Status)
 		endLastBranch(t, b)
 		require.Equal(t, protocol.StatusRollbacked, b.status(xid))
 	})
