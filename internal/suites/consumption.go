@@ -24,13 +24,14 @@ const ticks = 100
 // look notes what the tests have used that run below the directory: the processes that go has
 // started and those of their children that have ended.
 func (u consumption) look(root string) {
-	processes, _ := filepath.Glob("/proc/[0-9]*/exe") // the pattern is well formed
-	for _, exe := range processes {
-		program, err := os.Readlink(exe)
+	// A pattern such as /proc/*/exe would list the directory of every process, which costs many times as much.
+	entries, _ := os.ReadDir("/proc")
+	for _, entry := range entries {
+		process := filepath.Join("/proc", entry.Name())
+		program, err := os.Readlink(filepath.Join(process, "exe"))
 		if err != nil || !strings.HasSuffix(strings.TrimSuffix(program, " (deleted)"), ".test") {
 			continue
 		}
-		process := filepath.Dir(exe)
 		dir, err := os.Readlink(filepath.Join(process, "cwd"))
 		below, inside := strings.CutPrefix(dir, root+"/")
 		parent, seconds := statOf(process)
