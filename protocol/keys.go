@@ -80,6 +80,8 @@ const (
 	HeadChannel = "qiao-channel"
 	// HeadAddress is ip:port of a client, as the node sees it that it is connected to.
 	HeadAddress = "qiao-address"
+	// HeadUnnamed is on the announcement of a resource manager that may serve resources that it does not name.
+	HeadUnnamed = "qiao-unnamed"
 	// HeadUndelivered says why an order has no answer, and HeadGone that it was not
 	// given because the client is gone.
 	HeadUndelivered = "qiao-undelivered"

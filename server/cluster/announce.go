@@ -25,10 +25,6 @@ const (
 	announceMax = 500
 )
 
-// headUnnamed is a key of the head map of an announcement: the resource manager may serve
-// resources that it does not name.
-const headUnnamed = "qiao-unnamed"
-
 // announcer tells the far end of one link which resource managers are connected
 // here, and takes its orders to them.
 type announcer struct {
@@ -105,7 +101,7 @@ func headOf(rm peers.LocalRM) map[string]string {
 		head[protocol.HeadAddress] = rm.Address.String()
 	}
 	if rm.Unnamed {
-		head[headUnnamed] = ""
+		head[protocol.HeadUnnamed] = ""
 	}
 	return head
 }

@@ -146,7 +146,7 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 		return // the link has ended
 	}
 	added, err := c.RegisterRM(&m.Identity, m.ResourceIDs, false)
-	_, unnamed := r.Head[headUnnamed]
+	_, unnamed := r.Head[protocol.HeadUnnamed]
 	if unnamed && err == nil {
 		err = c.RegisterUnnamed(&m.Identity)
 	}
