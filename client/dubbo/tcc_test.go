@@ -28,9 +28,6 @@ type reservation struct {
 	N    int32  `json:"n"`
 }
 
-const fenceDDL = `CREATE TABLE tcc_fence_log (xid VARCHAR(128) NOT NULL, branch_id INTEGER NOT NULL, action_name VARCHAR(64) NOT NULL,
-	status INTEGER NOT NULL, gmt_create TIMESTAMP NOT NULL, gmt_modified TIMESTAMP NOT NULL, PRIMARY KEY (xid, branch_id))`
-
 // Reserver publishes a TCC action: a Dubbo service whose Prepare is its try.
 type Reserver struct {
 	action *tcc.Handle[reservation]
@@ -45,6 +42,7 @@ func (r *Reserver) Prepare(ctx context.Context, c *dubbo.BusinessActionContext, 
 // then sold, or free again.
 func reserver(t *testing.T, stock *service) *Reserver {
 	t.Helper()
+	require.NoError(t, fence.CreateTable(t.Context(), stock.plain, "sqlite"))
 	f, err := fence.New(stock.plain, "")
 	require.NoError(t, err)
 	move := func(from, to string) func(context.Context, *sql.Tx, reservation) error {
@@ -64,7 +62,7 @@ func reserver(t *testing.T, stock *service) *Reserver {
 }
 
 func reserverDDL() []string {
-	return []string{fenceDDL, "CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER, reserved INTEGER, sold INTEGER)",
+	return []string{"CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER, reserved INTEGER, sold INTEGER)",
 		"INSERT INTO stock VALUES ('hat', 10, 0, 0)"}
 }
 

@@ -80,12 +80,7 @@ func newRun(t *testing.T, version string, tc coordinator) *run {
 	require.NoError(t, err)
 	r.db = sql.OpenDB(connector)
 	t.Cleanup(func() { require.NoError(t, r.db.Close()) })
-	r.exec(`
-CREATE TABLE undo_log (
-  branch_id BIGINT NOT NULL, xid VARCHAR(128) NOT NULL, context VARCHAR(128) NOT NULL,
-  rollback_info LONGBLOB NOT NULL, log_status INT NOT NULL,
-  log_created DATETIME(6) NOT NULL, log_modified DATETIME(6) NOT NULL,
-  UNIQUE KEY ux_undo_log (xid, branch_id), KEY ix_log_created (log_created));
+	r.exec(javapeer.UndoTable + `
 CREATE TABLE account (id BIGINT PRIMARY KEY, owner VARCHAR(20), money BIGINT NOT NULL);
 INSERT INTO account (id, owner, money) VALUES (1, 'ann', 100), (2, 'bob', 100);`)
 	return r

@@ -83,12 +83,7 @@ func database(t *testing.T, dsn string) (url string, db *sql.DB) {
 	require.NoError(t, err)
 	db = sql.OpenDB(connector)
 	t.Cleanup(func() { assert.NoError(t, db.Close()) })
-	_, err = db.Exec(`
-CREATE TABLE undo_log (
-  branch_id BIGINT NOT NULL, xid VARCHAR(128) NOT NULL, context VARCHAR(128) NOT NULL,
-  rollback_info LONGBLOB NOT NULL, log_status INT NOT NULL,
-  log_created DATETIME(6) NOT NULL, log_modified DATETIME(6) NOT NULL,
-  UNIQUE KEY ux_undo_log (xid, branch_id), KEY ix_log_created (log_created));
+	_, err = db.Exec(UndoTable + `
 CREATE TABLE tcc_fence_log (
   xid VARCHAR(128) NOT NULL, branch_id BIGINT NOT NULL, action_name VARCHAR(64) NOT NULL, status TINYINT NOT NULL,
   gmt_create DATETIME(3) NOT NULL, gmt_modified DATETIME(3) NOT NULL,

@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client/naming/etcd"
+	"github.com/qiao-tx/qiao/internal/javapeer"
 	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
@@ -119,12 +120,7 @@ func (w *world) makeBooks(dsn string) {
 	for id := range accounts {
 		rows = append(rows, fmt.Sprintf("(%d, %d)", id, firstBalance))
 	}
-	w.exec(w.books, `
-CREATE TABLE undo_log (
-  branch_id BIGINT NOT NULL, xid VARCHAR(128) NOT NULL, context VARCHAR(128) NOT NULL,
-  rollback_info LONGBLOB NOT NULL, log_status INT NOT NULL,
-  log_created DATETIME(6) NOT NULL, log_modified DATETIME(6) NOT NULL,
-  UNIQUE KEY ux_undo_log (xid, branch_id), KEY ix_log_created (log_created));
+	w.exec(w.books, javapeer.UndoTable+`
 CREATE TABLE account (id BIGINT PRIMARY KEY, money BIGINT NOT NULL);
 CREATE TABLE ledger (id BIGINT PRIMARY KEY, payer BIGINT NOT NULL, payee BIGINT NOT NULL);
 CREATE TABLE named (id VARCHAR(300) PRIMARY KEY, money BIGINT NOT NULL);

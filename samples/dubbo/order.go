@@ -63,9 +63,7 @@ var databases = map[string][]string{
 	"orders": {"CREATE TABLE orders (id INTEGER PRIMARY KEY, item TEXT NOT NULL, n INTEGER NOT NULL)"},
 	"stock":  {"CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER NOT NULL)", "INSERT INTO stock VALUES ('hat', 10)"},
 	"points": {"CREATE TABLE points (customer TEXT PRIMARY KEY, pending INTEGER NOT NULL, total INTEGER NOT NULL)",
-		"INSERT INTO points VALUES ('ann', 0, 0)",
-		`CREATE TABLE tcc_fence_log (xid VARCHAR(128) NOT NULL, branch_id INTEGER NOT NULL, action_name VARCHAR(64) NOT NULL,
-			status INTEGER NOT NULL, gmt_create TIMESTAMP NOT NULL, gmt_modified TIMESTAMP NOT NULL, PRIMARY KEY (xid, branch_id))`},
+		"INSERT INTO points VALUES ('ann', 0, 0)"},
 }
 
 // run is the whole example: two orders, of which the second finds too little in stock.

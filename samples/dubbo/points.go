@@ -24,6 +24,9 @@ type Points struct{ action *tcc.Handle[grant] }
 
 // newPoints registers the action. The fence makes each phase happen at most once.
 func newPoints(ctx context.Context, c rm.Coordinator, db *sql.DB) (*Points, error) {
+	if err := fence.CreateTable(ctx, db, "sqlite"); err != nil {
+		return nil, err
+	}
 	f, err := fence.New(db, "")
 	if err != nil {
 		return nil, err
