@@ -268,11 +268,20 @@ func (r *run) lockConflict() {
 	r.refill()
 }
 
+// failFast begins again if the machine was so busy that the coordinator stopped waiting for the rollback.
 func (r *run) failFast() {
+	for attempt := 1; r.duringRollback() >= javapeer.AnswerTimeout; attempt++ {
+		require.Less(r.t, attempt, 5, "the rollback always takes longer than the coordinator waits")
+		r.steps[len(r.steps)-1].lines, r.ids = nil, map[string]string{}
+	}
+}
+
+// duringRollback holds a rollback up, notes what another transaction sees meanwhile, and returns how long the rollback took.
+func (r *run) duringRollback() (took time.Duration) {
 	x := r.begin(r.orders)
 	r.orders.Must(sqlOn(atDB, x, transfer[0]))
 	release := r.holdUndo(x)
-	mark := r.orders.tap.mark()
+	mark, began := r.orders.tap.mark(), time.Now()
 	r.orders.Write(command{"op": "rollback", "xid": x})
 	require.True(r.t, await(settling, func() bool { return r.orders.tap.count(mark, protocol.TypeBranchRollback) > 0 }))
 
@@ -287,9 +296,11 @@ func (r *run) failFast() {
 	r.tell("its commit", r.stock, command{"op": "commit", "xid": x})
 	release()
 	r.see("its rollback: %s", told(r.orders.Read()))
+	took = time.Since(began)
 	r.ends(r.orders, x)
 	r.see("accounts: %s", r.money())
 	r.tell("the other's rollback", r.stock, command{"op": "rollback", "xid": other})
+	return took
 }
 
 func (r *run) timeout() {

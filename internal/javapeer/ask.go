@@ -32,7 +32,7 @@ func (p *Peer) Do(c Command) Answer {
 	p.t.Helper()
 	began := time.Now()
 	a := p.ask(c)
-	if c["op"] == "rollback" && time.Since(began) >= answerTimeout {
+	if c["op"] == "rollback" && time.Since(began) >= AnswerTimeout {
 		a = p.repeatWhile(Command{"op": "status", "xid": c["xid"]}, a, func(a Answer) bool {
 			return a.Status == "Rollbacking" || a.Status == "RollbackRetrying"
 		})
@@ -83,7 +83,7 @@ const (
 	notConnected = "No available service"
 )
 
-// answerTimeout is the default of the coordinator's setting answer-timeout.
-const answerTimeout = 15 * time.Second
+// AnswerTimeout is the default of the coordinator's setting answer-timeout.
+const AnswerTimeout = 15 * time.Second
 
 var repeatable = []any{"begin", "commit", "rollback", "status"}

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -186,64 +187,83 @@ func (s sagaStory) begin(t *testing.T, w *travel, e *saga.Engine) (id string) {
 	return run.ID
 }
 
-// crashed stops an engine in the second call of a saga, and opens its successor. If the saga's time is up before that, it begins
-// again with twice the time.
-func (s sagaStory) crashed(t *testing.T, tc *coordinator) (w *travel, successor *saga.Engine, id string) {
+// sagaEnd is how a story has ended: in the saga's log, at the coordinator, and for the services.
+type sagaEnd struct {
+	logged string
+	status protocol.GlobalStatus
+	calls  []string
+}
+
+// end waits until the coordinator and the engine are done with a saga.
+func (w *travel) end(tc *coordinator, e *saga.Engine, id string) (end sagaEnd) {
+	final := []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked}
+	if tc.java {
+		final = []protocol.GlobalStatus{protocol.StatusFinished}
+	}
+	require.EventuallyWithT(w.t, func(c *assert.CollectT) {
+		status, err := w.app.TM().Status(w.t.Context(), id)
+		require.NoError(c, err)
+		require.Contains(c, final, status)
+		got, err := e.Get(w.t.Context(), id)
+		require.NoError(c, err)
+		require.False(c, got.Running)
+		end = sagaEnd{logged: string(got.Status) + "/" + string(got.Compensation), status: status}
+	}, 2*patience, pause)
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	end.calls = slices.Clone(w.calls)
+	return end
+}
+
+// crashed stops an engine in the second call of a saga, and lets a successor end the saga. If either of them may have run out of time,
+// and the end is not the wanted one, it begins again with twice the time.
+func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd {
 	for timeout := 10 * time.Second; ; timeout *= 2 {
-		w = newTravel(t, tc, s.answer)
+		w := newTravel(t, tc, s.answer)
 		e, stop := w.engine(timeout, s.strategy)
-		deadline := time.Now().Add(timeout)
-		id = s.begin(t, w, e)
+		began := time.Now()
+		id := s.begin(t, w, e)
 		require.Eventually(t, func() bool {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			return len(w.calls) == 2 || time.Now().After(deadline)
+			return len(w.calls) == 2 || time.Since(began) > timeout
 		}, 2*patience, time.Millisecond)
 		stop()
-		if time.Now().Before(deadline) {
-			// An engine that needs longer than its time-out reports no end: the coordinator asks
-			// for it, and calls the transaction TimeoutRollbacked.
-			successor, _ = w.engine(2*timeout, s.strategy)
-			return w, successor, id
+		if time.Since(began) < timeout {
+			// The successor takes the saga over when it is as old as the successor's time-out, and then has that long again. After
+			// that it reports no end: the coordinator asks for it, and calls the transaction TimeoutRollbacked.
+			successor, _ := w.engine(2*timeout, s.strategy)
+			if end := w.end(tc, successor, id); time.Since(began) < 4*timeout || assert.ObjectsAreEqual(want, end) {
+				return end
+			}
 		}
-		require.Less(t, timeout, time.Minute, "the saga does not get to its second call")
+		require.Less(t, timeout, time.Minute, "the saga always runs out of time")
 	}
 }
 
+// undisturbed lets one engine begin and end the saga.
+func (s sagaStory) undisturbed(t *testing.T, tc *coordinator) sagaEnd {
+	w := newTravel(t, tc, s.answer)
+	e, _ := w.engine(ample, s.strategy)
+	id := s.begin(t, w, e)
+	got, err := e.Wait(t.Context(), id)
+	if !errors.Is(err, saga.ErrRunning) { // again: the coordinator may have had it go on
+		require.NoError(t, err)
+		assert.Contains(t, []string{s.first, s.last}, string(got.Status)+"/"+string(got.Compensation), "%v", got.Failure)
+	}
+	return w.end(tc, e, id)
+}
+
 func (s sagaStory) run(t *testing.T, tc *coordinator) {
-	var (
-		w  *travel
-		e  *saga.Engine
-		id string
-	)
-	if s.crash {
-		w, e, id = s.crashed(t, tc)
-	} else {
-		w = newTravel(t, tc, s.answer)
-		e, _ = w.engine(ample, s.strategy)
-		id = s.begin(t, w, e)
-		got, err := e.Wait(t.Context(), id)
-		if !errors.Is(err, saga.ErrRunning) { // again: the coordinator may have had it go on
-			require.NoError(t, err)
-			assert.Contains(t, []string{s.first, s.last}, string(got.Status)+"/"+string(got.Compensation), "%v", got.Failure)
-		}
-	}
-	status := s.status
+	want := sagaEnd{s.last, s.status, s.calls}
 	if tc.java {
-		status = protocol.StatusFinished
+		want.status = protocol.StatusFinished
 	}
-	assert.EventuallyWithT(t, func(c *assert.CollectT) {
-		got, err := e.Get(t.Context(), id)
-		require.NoError(c, err)
-		known, err := w.app.TM().Status(t.Context(), id)
-		require.NoError(c, err)
-		assert.Equal(c, s.last, string(got.Status)+"/"+string(got.Compensation))
-		assert.Equal(c, status, known)
-		assert.False(c, got.Running)
-	}, patience, pause)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	assert.Equal(t, s.calls, w.calls)
+	if s.crash {
+		assert.Equal(t, want, s.crashed(t, tc, want))
+	} else {
+		assert.Equal(t, want, s.undisturbed(t, tc))
+	}
 }
 
 func tellSagas(t *testing.T, tc *coordinator) {

@@ -5,7 +5,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -104,12 +103,10 @@ func TestWhoReleasesItsRowsIsWaitedForNoMore(t *testing.T) {
 
 func TestACommitDoesNotLookAtWhoWaitsForOthers(t *testing.T) {
 	var g Graph
-	for i := range 10_000 {
-		require.Nil(t, g.Add(wait(fmt.Sprint(i), "a busy one"), 0, 100))
-	}
-	began := time.Now()
-	for i := range 10_000 {
-		g.Release(fmt.Sprint(i))
-	}
-	require.Less(t, time.Since(began), 2*time.Second)
+	require.Nil(t, g.Add(wait("listed", "holder"), 0, 100))
+	// The index does not have this wait, so only a walk over all waiters would end it.
+	unlisted := wait("unlisted", "holder")
+	g.waits[unlisted.Waiter] = []timed{{unlisted, 100}}
+	g.Release("holder")
+	require.Equal(t, []Wait{unlisted}, g.Waits(0))
 }
