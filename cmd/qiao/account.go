@@ -324,7 +324,7 @@ func newTokenAddCommand() *cobra.Command {
 		}
 		return a.print(out, made, func(out io.Writer) { fmt.Fprintln(out, made.Secret) })
 	})
-	cmd.Flags().StringVar(&n.About, "about", "", "what will use it")
+	cmd.Flags().StringVar(&n.About, "about", "", "the purpose of the token")
 	cmd.Flags().IntVar(&n.Days, "days", 90, "how long it is valid")
 	roleFlag(cmd, &n.Role, "of the token; default: the person's")
 	return cmd

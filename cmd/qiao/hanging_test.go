@@ -301,10 +301,10 @@ func (h *hanging) brokenCancel() {
 	})
 	require.ErrorIs(h, err, tm.ErrHeuristic)
 	d := h.stuck()
-	require.Contains(h, h.run("tx", "show", d.XID), "stop all processes that serve the branch, put its data right by hand, and resolve it")
+	require.Contains(h, h.run("tx", "show", d.XID), "stop all processes that serve the branch, correct its data by hand, and resolve it")
 	end()
 	resolve := fmt.Sprintf("qiao tx resolve %s %d", d.XID, d.Parts[0].ID)
 	require.Eventually(h, func() bool { return strings.Contains(h.run("tx", "show", d.XID), resolve) }, serverPatience, 50*time.Millisecond)
-	require.Contains(h, h.run("tx", "show", d.XID), "They get no order until you have it sent")
+	require.Contains(h, h.run("tx", "show", d.XID), "They get no order until you trigger one")
 	require.Contains(h, h.run("tx", "resolve", d.XID, fmt.Sprint(d.Parts[0].ID), "--reason", "cancelled by telephone"), "Rollbacked")
 }

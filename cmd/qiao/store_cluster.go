@@ -131,7 +131,7 @@ func (m *member) awaitLead(ctx context.Context, log io.Writer) error {
 func (m *member) missing() string {
 	away := m.Away()
 	if len(away) == 0 {
-		return "waiting for the cluster to elect this node its leader; if that takes long, the nodes that lend log the reason\n"
+		return "waiting for the cluster to elect this node its leader; if that takes long, see the logs of the nodes that run qiao store lend\n"
 	}
 	var b strings.Builder
 	b.WriteString("waiting for a majority of the cluster, and for all nodes if it is new; run qiao store lend on the others:\n")
@@ -198,7 +198,7 @@ func lend(ctx context.Context, cfg config.Config, logger *slog.Logger) (err erro
 	case <-m.Failed():
 		return m.Err()
 	case <-ctx.Done():
-		logger.Info("ended before a copy reported that it was done")
+		logger.Info("stopped before the copy was finished")
 		return ctx.Err()
 	}
 }

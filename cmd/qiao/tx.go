@@ -191,7 +191,7 @@ A saga that waits to go on after a failed step is undone.`},
 	{operator.Stop, "Stop the retries of a decided transaction", `stop ends the retries of phase two until you resume them, or retry once. The
 transaction keeps its locks.`},
 	{operator.Resume, "Continue the retries that were stopped", `resume undoes stop.`},
-	{operator.Resolve, "Record that you have put a branch right by hand", `resolve ends one branch whose work you have undone, or completed, by hand in the
+	{operator.Resolve, "Record that you have corrected a branch by hand", `resolve ends one branch whose work you have undone, or completed, by hand in the
 service's database. It is refused while something could still undo your repair: the
 message then says what is missing. The transaction goes on with its other branches.
 Of a saga it ends the step that fails, which you have done, or undone, by hand.`},

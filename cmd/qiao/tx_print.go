@@ -108,9 +108,9 @@ func printDetails(out io.Writer, d *operator.Details) {
 	if len(d.Actions) > 0 {
 		fmt.Fprint(out, "\nWhat you can do:\n")
 		if d.Phase != operator.Open && slices.ContainsFunc(d.Parts, func(b operator.Branch) bool { return !b.Connected }) {
-			then := "They get their orders within a second. If one runs, `qiao doctor` tells whether the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches."
+			then := "They get their orders within a second. If a service is already running, `qiao doctor` tells whether the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches."
 			if d.Phase == operator.Waiting {
-				then = "They get no order until you have it sent, as below."
+				then = "They get no order until you trigger one with an action below."
 			}
 			fmt.Fprintf(out, "  start the services that are not connected\n      %s\n", then)
 		}

@@ -149,7 +149,7 @@ func (w *walker) tables(lock span) (all []*Statement, single bool, err error) {
 		}
 	}
 	if len(named) > 0 && len(named) != len(all) {
-		return nil, false, Refuse("FOR UPDATE OF what is no table", "name the table itself")
+		return nil, false, Refuse("FOR UPDATE OF a name that is not a table", "name the table itself")
 	}
 	return all, items == 1 && len(all) == 1 && len(w.made) == 0, nil
 }

@@ -49,7 +49,7 @@ func (a *Accounts) Begin(ctx context.Context) error {
 	a.first.token = token
 	a.first.mu.Unlock()
 	if a.cfg.Recover {
-		a.cfg.Logger.Warn("a token for another administrator is there; start the server without accounts.recover next time", "file", path)
+		a.cfg.Logger.Warn("wrote a token that creates another administrator; start the server without accounts.recover next time", "file", path)
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from s
 	a.guesses.succeeded("", from)
 	a.first.token = ""
 	if err := a.removeToken(); err != nil {
-		a.cfg.Logger.Warn("a file that is of no use any more is still there", "error", err)
+		a.cfg.Logger.Warn("the file with the used token for the first account could not be removed", "error", err)
 	}
 	return a.told(nil, "an administrator was made with the server's token", "account", made.name, "from", from)
 }

@@ -71,7 +71,7 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 	case days < 1 || days > maxDays:
 		return made, bad(fmt.Sprintf("choose 1 to %d days", maxDays), fmt.Sprintf("a token cannot be valid for %d days", days))
 	case strings.TrimSpace(n.About) == "" || len(n.About) > maxAbout || !utf8.ValidString(n.About):
-		return made, bad(fmt.Sprintf("say in up to %d bytes what will use it", maxAbout), "the token does not say what it is for")
+		return made, bad(fmt.Sprintf("describe the purpose of the token in up to %d bytes", maxAbout), "the token does not say what it is for")
 	}
 	v, err := a.recent(ctx)
 	if err != nil {

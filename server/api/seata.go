@@ -103,7 +103,7 @@ var seataActions = map[string]operator.Kind{
 
 const (
 	notByForce = "nothing is deleted by force here, as rows would stay half changed: see what the transaction waits for with qiao tx show, " +
-		"put the branch right, and end it with qiao tx resolve"
+		"correct the data of the branch, and end it with qiao tx resolve"
 	notOneBranch = "retries are stopped and resumed for a whole transaction: use globalSession/stopGlobalSession and startGlobalSession"
 )
 

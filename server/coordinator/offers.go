@@ -106,7 +106,7 @@ func beforeRetry(s *storage.State) string {
 		case b == nil || p.Status == protocol.BranchUnknown || b.Type == protocol.TypeSaga:
 		case b.Type == protocol.TypeTCC || b.Type == protocol.TypeSagaAnnotation:
 			return " Remove the cause of their error first. If nobody can: stop all processes that serve the branch, " +
-				"put its data right by hand, and resolve it before they start again."
+				"correct its data by hand, and resolve it before they start again."
 		case p.Final() && b.Type == protocol.TypeAT && !txn.Commits(s):
 			return " They fail again unless you remove the cause first: put rows that others have changed back to the values that the reason calls after. " +
 				"When the transaction has ended, make the others' change again, if it counts."
@@ -126,13 +126,13 @@ func judged(s *storage.State, b *storage.Branch) bool {
 func resolution(s *storage.State, b *storage.Branch) string {
 	switch {
 	case b.Type == protocol.TypeSaga && txn.Commits(s):
-		return "The step counts as done, and the saga goes on after it. Do its work by hand before. A saga in code cannot go on without the result of a step."
+		return "The step counts as done, and the saga goes on after it. Do its work by hand first. A saga in code cannot go on without the result of a step."
 	case b.Type == protocol.TypeSaga:
-		return "The step counts as undone, and the saga undoes those before it. Undo it by hand before."
+		return "The step counts as undone, and the saga undoes those before it. Undo it by hand first."
 	case b.Type == protocol.TypeAT && !txn.Commits(s):
 		return "The service looks at the rows of the branch again. If they are right, or the branch's undo record is deleted, the branch ends and its locks are released."
 	case b.Type == protocol.TypeXA:
 		return "The service looks for the branch in its database again. If it is not there any more, it ends."
 	}
-	return "The branch counts as done, and its service gets no order for it any more. Put its data right before."
+	return "The branch counts as done, and its service gets no order for it any more. Correct its data first."
 }

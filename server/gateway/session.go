@@ -243,7 +243,7 @@ func (s *session) prove(id *peers.Identity, m protocol.Message) {
 	if id.Qiao || of == protocol.TypeSaga || !s.channel.Prove(of, resource) {
 		return
 	}
-	s.server.cfg.Logger.Info("a resource manager registered by its request", "client", s.conn.RemoteAddr(), "transport", s.transport,
+	s.server.cfg.Logger.Info("a client is treated as the resource manager of a resource that its request names", "client", s.conn.RemoteAddr(), "transport", s.transport,
 		"application", id.ApplicationID, "resource", protocol.HideCredentials(resource))
 	s.server.cfg.Coordinator.ResourceUp(resource)
 }

@@ -96,7 +96,7 @@ func (r *Reserve) measure() {
 			"limit_mib", limit>>20, "used_percent", int(used), "application", r.store.largest())
 	case used < fullForLargest*9/10 && r.warned:
 		r.warned = false
-		r.log.Info("there is memory again: all new transactions and branches are accepted", "limit_mib", limit>>20, "used_percent", int(used))
+		r.log.Info("enough memory is free again: all new transactions and branches are accepted", "limit_mib", limit>>20, "used_percent", int(used))
 	}
 }
 

@@ -75,7 +75,7 @@ func TestTheLargestHolderIsRefusedFirst(t *testing.T) {
 		require.NoError(t, offer("large", 110, 1000))
 		assert.Equal(t, 1, strings.Count(log.String(), "nearly full"))
 		assert.Contains(t, log.String(), "application=large")
-		assert.Equal(t, 1, strings.Count(log.String(), "memory again"))
+		assert.Equal(t, 1, strings.Count(log.String(), "memory is free again"))
 	})
 }
 

@@ -19,7 +19,7 @@ var _ raft.Storage = (*logStorage)(nil)
 func StartingPoint(log *journal.Journal, snapshot journal.Base) (journal.Base, error) {
 	if snapshot.Index == 0 {
 		if base := log.Base(); base.Index > Beginning || base.Index > 0 && len(base.Members.Voters) == 0 {
-			return base, fmt.Errorf("%w: it begins after entry %d, and there is no snapshot of what was before", journal.ErrDamaged, base.Index)
+			return base, fmt.Errorf("%w: it begins after entry %d, and there is no snapshot of the earlier entries", journal.ErrDamaged, base.Index)
 		}
 		return log.Base(), nil
 	}

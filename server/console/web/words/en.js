@@ -147,8 +147,8 @@ export const en = {
   "allLocks": "Show all locked rows",
   "lastError": "Last answer",
   "undecided": "{application} has not committed or rolled back yet. If that takes longer than it should, one of its calls hangs, or it has died.",
-  "startServices": "Start the services that are not connected. They get their orders within a second. If one runs, the overview tells whether the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches.",
-  "startServicesFirst": "Start the services that are not connected. They get no order until you have it sent, as below.",
+  "startServices": "Start the services that are not connected. They get their orders within a second. If a service is already running, the overview tells whether the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches.",
+  "startServicesFirst": "Start the services that are not connected. They get no order until you trigger one with an action below.",
   "unanswered": "The server has not answered. The action may have been taken all the same: close this, and see how the transaction stands.",
   "disconnected": "No process is connected that can carry out an order to this branch.",
 
