@@ -38,7 +38,7 @@ func Rooms() []Room {
 
 		{"storage", pure, "the state of a transaction, Batch, State.Apply, the Store interface", []string{"protocol"}},
 		{"storage/memory", false, "the reference store, in memory, which is also the Raft state machine", []string{"storage"}},
-		{"storage/disk", false, "durable data and names, locks and free space, as the stores on a local disk want them of the system", nil},
+		{"storage/disk", false, "file-system helpers for the stores on a local disk: syncing files and directories, locks, free space", nil},
 		{"storage/journal", false, "the log of one node on its disk: entries, term and vote in one stream of sealed records", []string{"storage/disk"}},
 		{"storage/journal/simdisk", false, "a disk in memory that forgets what was not synced, for tests and simulations", []string{"storage/journal"}},
 		{"storage/format1", false, "reads data directories of format 1, and checks all of them", []string{"storage/memory", "storage/journal"}},
