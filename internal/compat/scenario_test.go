@@ -272,7 +272,9 @@ func (r *run) lockConflict() {
 func (r *run) failFast() {
 	for attempt := 1; r.duringRollback() >= javapeer.AnswerTimeout; attempt++ {
 		require.Less(r.t, attempt, 5, "the rollback always takes longer than the coordinator waits")
-		r.steps[len(r.steps)-1].lines, r.ids = nil, map[string]string{}
+		step := &r.steps[len(r.steps)-1]
+		r.t.Logf("the step took too long and begins again; it saw %q", step.lines)
+		step.lines, r.ids = nil, map[string]string{}
 	}
 }
 

@@ -233,9 +233,11 @@ func (s sagaStory) crashed(t *testing.T, tc *coordinator, want sagaEnd) sagaEnd 
 			// The successor takes the saga over when it is as old as the successor's time-out, and then has that long again. After
 			// that it reports no end: the coordinator asks for it, and calls the transaction TimeoutRollbacked.
 			successor, _ := w.engine(2*timeout, s.strategy)
-			if end := w.end(tc, successor, id); time.Since(began) < 4*timeout || assert.ObjectsAreEqual(want, end) {
+			end := w.end(tc, successor, id)
+			if time.Since(began) < 4*timeout || assert.ObjectsAreEqual(want, end) {
 				return end
 			}
+			t.Logf("the saga ended after %v as %+v; the story begins again", time.Since(began), end)
 		}
 		require.Less(t, timeout, time.Minute, "the saga always runs out of time")
 	}

@@ -104,9 +104,13 @@ func TestWhoReleasesItsRowsIsWaitedForNoMore(t *testing.T) {
 func TestACommitDoesNotLookAtWhoWaitsForOthers(t *testing.T) {
 	var g Graph
 	require.Nil(t, g.Add(wait("listed", "holder"), 0, 100))
-	// The index does not have this wait, so only a walk over all waiters would end it.
-	unlisted := wait("unlisted", "holder")
-	g.waits[unlisted.Waiter] = []timed{{unlisted, 100}}
-	g.Release("holder")
-	require.Equal(t, []Wait{unlisted}, g.Waits(0))
+	// The index does not have these waits, so only a walk over all waiters would end them.
+	unlisted := []Wait{wait("a", "holder"), wait("b", "holder without listed waiters")}
+	for _, w := range unlisted {
+		g.waits[w.Waiter] = []timed{{w, 100}}
+	}
+	for _, w := range unlisted {
+		g.Release(w.Holder)
+	}
+	require.Equal(t, unlisted, g.Waits(0))
 }
