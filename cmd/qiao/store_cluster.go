@@ -198,7 +198,7 @@ func lend(ctx context.Context, cfg config.Config, logger *slog.Logger) (err erro
 	case <-m.Failed():
 		return m.Err()
 	case <-ctx.Done():
-		logger.Info("stopped before the copy was finished")
+		logger.Info("stopped before qiao store copy reported that it was finished")
 		return ctx.Err()
 	}
 }
