@@ -52,9 +52,15 @@ func startStandIn(t *testing.T) *standIn {
 
 func (s *standIn) Address() string { return s.address }
 func (s *standIn) Kill()           { _ = s.server.Close() }
-func (s *standIn) Forget()         { clear(s.kv) }
 func (s *standIn) Freeze()         { s.mu.Lock() }
 func (s *standIn) Thaw()           { s.mu.Unlock() }
+
+// Forget takes the lock because Kill does not wait for handlers.
+func (s *standIn) Forget() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.kv)
+}
 
 func (s *standIn) Restart() {
 	listener, err := net.Listen("tcp", s.address)

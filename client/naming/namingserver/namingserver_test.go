@@ -190,11 +190,11 @@ func TestUsers(t *testing.T) {
 		_, err = testenv.Answer(t, r.Resolve)
 		require.ErrorContains(t, err, "no coordinator is listed under")
 	}
-	assert.Equal(t, 1, s.logins)
-	s.logins = 7 // the token has expired
+	assert.EqualValues(t, 1, s.logins.Load())
+	s.logins.Store(7) // the token has expired
 	_, err = testenv.Answer(t, r.Resolve)
 	require.ErrorContains(t, err, "no coordinator is listed under")
-	assert.Equal(t, 8, s.logins)
+	assert.EqualValues(t, 8, s.logins.Load())
 }
 
 // Whoever connects with TLS to a server without, or the other way around, is told so.

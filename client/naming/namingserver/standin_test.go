@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -27,12 +28,12 @@ type standIn struct {
 	// lifetime is how long it lists a node of which it hears nothing.
 	lifetime time.Duration
 	password string // if not empty, of the user "seata"
+	logins   atomic.Int64
 
 	mu     sync.Mutex // held while it stands still
 	server *http.Server
 	nodes  map[string]listed // by namespace, cluster and unit
 	groups map[string]*served
-	logins int
 }
 
 type listed struct {
@@ -86,14 +87,13 @@ func (s *standIn) login(w http.ResponseWriter, r *http.Request) {
 	} else if json.NewDecoder(r.Body).Decode(&user) != nil || user["username"] != "seata" || user["password"] != s.password {
 		_, _ = w.Write([]byte(`{"code":"401","message":"Login failed","success":false}`))
 	} else {
-		s.logins++
-		_, _ = fmt.Fprintf(w, `{"code":"200","message":"success","data":"Bearer %d","success":true}`, s.logins)
+		_, _ = fmt.Fprintf(w, `{"code":"200","message":"success","data":"Bearer %d","success":true}`, s.logins.Add(1))
 	}
 }
 
 func (s *standIn) allowed(handle http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if s.password != "" && r.Header.Get("Authorization") != "Bearer "+strconv.Itoa(s.logins) {
+		if s.password != "" && r.Header.Get("Authorization") != "Bearer "+strconv.FormatInt(s.logins.Load(), 10) {
 			http.Error(w, "Full authentication is required", http.StatusUnauthorized)
 			return
 		}
