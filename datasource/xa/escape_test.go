@@ -133,7 +133,7 @@ func TestReadOnlyStaysSo(t *testing.T) {
 		ctx, _ := e.global()
 		tx, err := e.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: true})
 		require.NoError(t, err)
-		for _, harmless := range []string{"SAVEPOINT a", "ROLLBACK TO SAVEPOINT a", map[bool]string{true: "SET LOCAL statement_timeout = 1000", false: "SET @x = 1"}[e.dialect == schema.PostgreSQL]} {
+		for _, harmless := range []string{"SAVEPOINT a", "ROLLBACK TO SAVEPOINT a", map[bool]string{true: "SET LOCAL statement_timeout = 600000", false: "SET @x = 1"}[e.dialect == schema.PostgreSQL]} {
 			_, err = tx.ExecContext(ctx, harmless)
 			assert.NoError(t, err, harmless)
 		}

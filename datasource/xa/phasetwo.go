@@ -200,6 +200,7 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 	status = o.again
 	err = r.borrow(ctx, func(s asker) error {
 		for {
+			late := time.Now().After(deadline) // before the look, or a process that stood still would give up on old news
 			where, err := r.whereabouts(ctx, s, order, k)
 			if err != nil {
 				return err
@@ -211,10 +212,10 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 				return nil
 			case !errors.Is(err, errNotFound):
 				return err
-			case !listed && (!k.closing || where == untold && time.Now().After(deadline)): // a server that has replaced another tells no more
+			case !listed && (!k.closing || where == untold && late): // a server that has replaced another tells no more
 				status = o.notFound
 				return err
-			case time.Now().After(deadline):
+			case late:
 				return r.evict(ctx, s, order, where)
 			}
 			if err := pause(ctx, pollWait); err != nil {

@@ -28,6 +28,8 @@ type faulty struct {
 	driver.Connector
 	// around is called for each text that is executed without arguments.
 	around atomic.Pointer[func(query string, run func() error) error]
+	// asking is called before each query.
+	asking atomic.Pointer[func(query string)]
 }
 
 func (f *faulty) set(around func(query string, run func() error) error) { f.around.Store(&around) }
@@ -64,6 +66,13 @@ func (c faultyConn) ExecContext(ctx context.Context, query string, args []driver
 		return result, (*around)(query, run)
 	}
 	return result, run()
+}
+
+func (c faultyConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if asking := c.f.asking.Load(); asking != nil {
+		(*asking)(query)
+	}
+	return c.modernConn.QueryContext(ctx, query, args)
 }
 
 var errBroke = errors.New("the connection broke")
@@ -215,6 +224,37 @@ func TestAnotherProcessWhileTheSessionIsHeld(t *testing.T) {
 		assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
 		require.NoError(t, e.db.Close())
 		status, err = other.connector.Resource().Commit(t.Context(), b)
+		require.NoError(t, err)
+		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
+		assert.Equal(t, "105 100 100", e.balances())
+	})
+}
+
+// awaitSessionsEnd returns when no session has a transaction.
+func (e *env) awaitSessionsEnd() {
+	require.Eventually(e.t, func() bool {
+		open, err := testenv.OpenTransactions(e.t.Context(), e.plain)
+		return err == nil && open == 0
+	}, patience, 10*time.Millisecond)
+}
+
+// A process that stands still after it has seen the session looks again before it gives up.
+func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
+	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
+		other, f := e.breakable(xa.Config{})
+		ctx, x := e.global()
+		e.change(ctx, 1, 5)
+		standStill := sync.OnceFunc(func() {
+			require.NoError(t, e.db.Close())
+			e.awaitSessionsEnd()
+			time.Sleep(2100 * time.Millisecond) // longer than heldWait
+		})
+		f.asking.Store(new(func(query string) {
+			if strings.HasPrefix(query, "XA RECOVER") {
+				standStill()
+			}
+		}))
+		status, err := other.connector.Resource().Commit(t.Context(), e.only(x))
 		require.NoError(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 		assert.Equal(t, "105 100 100", e.balances())
@@ -399,6 +439,33 @@ func TestRollbackDuringPhaseOne(t *testing.T) {
 	})
 }
 
+// A rollback may interrupt the start or the prepare of a branch as well as a statement, and the caller learns the same.
+func TestRollbackInterruptsStartOrPrepare(t *testing.T) {
+	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
+		interrupted := &mysql.MySQLError{Number: 1317, Message: "Query execution was interrupted"}
+		impatient, cancel := context.WithCancel(t.Context())
+		cancel()
+		for _, statement := range []string{"XA START", "XA PREPARE"} {
+			broken, f := e.breakable(xa.Config{})
+			ctx, x := broken.global()
+			f.set(func(query string, run func() error) error {
+				if !strings.HasPrefix(query, statement) {
+					return run()
+				}
+				_, err := broken.connector.Resource().Rollback(impatient, broken.only(x))
+				assert.ErrorContains(t, err, "still running")
+				return interrupted
+			})
+			_, err := broken.db.ExecContext(ctx, "UPDATE account SET balance = 0")
+			assert.ErrorIs(t, err, rm.ErrNotActive, statement)
+			assert.ErrorIs(t, err, interrupted, statement)
+			broken.rollback(x)
+			broken.clean()
+		}
+		assert.Equal(t, "100 100 100", e.balances())
+	})
+}
+
 // A commit that comes while phase one runs is a mistake of somebody's; it is
 // asked for again.
 func checkCommitDuringPhaseOne(t *testing.T, e *env) {
@@ -491,6 +558,8 @@ func TestInDoubt(t *testing.T) {
 		ctx, x := e.global()
 		e.change(ctx, 1, 1)
 		e.change(ctx, 2, 1)
+		e.awaitSessionsEnd()
+		time.Sleep(300 * time.Millisecond) // detachWait: MariaDB loses a branch that is finished while its session ends
 		require.Eventually(t, func() bool {
 			left, err := xa.InDoubt(t.Context(), e.plain, e.dialect)
 			require.NoError(t, err)

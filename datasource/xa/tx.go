@@ -88,9 +88,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions) (*loc
 	t.branch.name.id = id
 	if err := r.db.start(ctx, c.session, t.branch.name, opts); err != nil {
 		c.broken = true // it may have been started, or got an isolation level
-		t.undo(ctx)
-		r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-		return nil, err
+		return nil, t.failed(ctx, err)
 	}
 	t.open = true
 	if t.branch.doomed.Load() {
@@ -235,7 +233,15 @@ func (t *localTx) tooLate() error {
 func (t *localTx) failed(ctx context.Context, err error) error {
 	t.undo(ctx)
 	t.conn.res.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-	return err
+	return t.withReason(err)
+}
+
+// withReason tells the caller of a rollback in phase two, which interrupts whatever the session is doing.
+func (t *localTx) withReason(err error) error {
+	if !t.branch.doomed.Load() {
+		return err
+	}
+	return fmt.Errorf("%w (%w)", errDoomed, wrap.NotRepeatable(err))
 }
 
 // prepared looks at the clock once more: the coordinator may have stopped
@@ -281,7 +287,7 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	}
 	r.branches.fail(t.branch)
 	r.report(ctx, t.branch, protocol.BranchPhaseOneFailed)
-	return fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause)
+	return t.withReason(fmt.Errorf("prepare %v, which is rolled back: %w", t.branch.name, cause))
 }
 
 // rollback rolls the local transaction back, as its user wants.
