@@ -41,13 +41,13 @@ func (a *Accounts) Begin(ctx context.Context) error {
 	if len(v.people.Accounts) > 0 && !a.cfg.Recover {
 		return a.removeToken()
 	}
+	a.first.mu.Lock() // whoever finds the file must find that the server knows the token
+	defer a.first.mu.Unlock()
 	token := newSecret()
 	if err := writeSecret(path, token); err != nil {
 		return fmt.Errorf("write the token for the first account: %w; let the server's user write the file, or set accounts.first-token-file", err)
 	}
-	a.first.mu.Lock()
 	a.first.token = token
-	a.first.mu.Unlock()
 	if a.cfg.Recover {
 		a.cfg.Logger.Warn("wrote a token that creates another administrator; start the server without accounts.recover next time", "file", path)
 	}
