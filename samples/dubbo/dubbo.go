@@ -78,7 +78,11 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	extension.GetProtocol(at.protocol) // dubbo-go makes it at its first use, without a lock: not in a goroutine beside clients
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve() }() // until the process ends: dubbo-go's servers have no end of their own
-	return at, at.await(ended)
+	if err := at.await(ended); err != nil {
+		return at, err
+	}
+	_ = srv.Serve() // the port opens with the first service; a second Serve is refused, but only when all are published
+	return at, nil
 }
 
 // await returns when the server answers.
