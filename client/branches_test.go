@@ -172,31 +172,33 @@ func TestErrorsOfBranches(t *testing.T) {
 
 // The coordinator's operator learns of transactions that a lock or a hanging service keeps from their end.
 func TestARollbackTellsThatTheTransactionTookTooLong(t *testing.T) {
-	tc := startTC(t)
-	c := open(t, client.Config{}, tc)
-	const brief = 100 * time.Millisecond
-	for i, test := range []struct {
-		caller, timeout time.Duration
-		err             error
-		late            string
-	}{
-		{time.Hour, 0, errors.New("sold out"), ""},
-		{time.Hour, 0, fmt.Errorf("%w: %w", tm.ErrLockConflict, context.DeadlineExceeded), ""},
-		{time.Hour, 0, fmt.Errorf("stock: %w", &url.Error{Op: "Post", URL: "http://stock", Err: context.DeadlineExceeded}), "1"},
-		{time.Hour, brief, nil, "1"},
-		{brief, 0, nil, "1"},
-	} {
-		caller, cancel := context.WithTimeout(t.Context(), test.caller)
-		defer cancel()
-		require.Error(t, c.TM().Run(caller, tm.Options{Timeout: test.timeout}, func(ctx context.Context) error {
-			if test.err != nil {
-				return test.err
-			}
-			<-ctx.Done()
-			return errors.New("the statement was interrupted")
-		}))
-		require.Equal(t, test.late, requests[*protocol.GlobalRollback](tc)[i].Head[protocol.HeadLate], i)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		tc := startTC(t)
+		c := open(t, client.Config{}, tc)
+		const brief = 100 * time.Millisecond
+		for i, test := range []struct {
+			caller, timeout time.Duration
+			err             error
+			late            string
+		}{
+			{time.Hour, 0, errors.New("sold out"), ""},
+			{time.Hour, 0, fmt.Errorf("%w: %w", tm.ErrLockConflict, context.DeadlineExceeded), ""},
+			{time.Hour, 0, fmt.Errorf("stock: %w", &url.Error{Op: "Post", URL: "http://stock", Err: context.DeadlineExceeded}), "1"},
+			{time.Hour, brief, nil, "1"},
+			{brief, 0, nil, "1"},
+		} {
+			caller, cancel := context.WithTimeout(t.Context(), test.caller)
+			defer cancel()
+			require.Error(t, c.TM().Run(caller, tm.Options{Timeout: test.timeout}, func(ctx context.Context) error {
+				if test.err != nil {
+					return test.err
+				}
+				<-ctx.Done()
+				return errors.New("the statement was interrupted")
+			}))
+			require.Equal(t, test.late, requests[*protocol.GlobalRollback](tc)[i].Head[protocol.HeadLate], i)
+		}
+	})
 }
 
 // TestLocksOfWholeTables: an answer counts if it tells that the question was understood.
@@ -617,41 +619,43 @@ func TestCloseWaitsForOrders(t *testing.T) {
 
 // While its last order runs, which may take long, the others go to other processes.
 func TestWhoClosesTakesNoMoreOrders(t *testing.T) {
-	tc := startTC(t)
-	c := open(t, client.Config{}, tc)
-	started, release := make(chan struct{}), make(chan struct{})
-	require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(_ context.Context, b rm.Branch) error {
-		if b.ID == 1 {
-			close(started)
-			<-release
+	synctest.Test(t, func(t *testing.T) {
+		tc := startTC(t)
+		c := open(t, client.Config{}, tc)
+		started, release := make(chan struct{}), make(chan struct{})
+		require.NoError(t, c.RM().RegisterResource(t.Context(), &resource{id: "db", finish: func(_ context.Context, b rm.Branch) error {
+			if b.ID == 1 {
+				close(started)
+				<-release
+			}
+			return nil
+		}}))
+		order := func(branch int64) <-chan protocol.BranchStatus {
+			answered := make(chan protocol.BranchStatus, 1)
+			tc.connection().Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: branch, ResourceID: "db"}}, patience,
+				func(m protocol.Message, _ error) {
+					if result, ok := m.(*protocol.BranchCommitResult); ok {
+						answered <- result.Status
+					}
+					close(answered)
+				})
+			return answered
 		}
-		return nil
-	}}))
-	order := func(branch int64) <-chan protocol.BranchStatus {
-		answered := make(chan protocol.BranchStatus, 1)
-		tc.connection().Go(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: branch, ResourceID: "db"}}, patience,
-			func(m protocol.Message, _ error) {
-				if result, ok := m.(*protocol.BranchCommitResult); ok {
-					answered <- result.Status
-				}
-				close(answered)
-			})
-		return answered
-	}
-	order(1)
-	<-started
-	closed := make(chan error, 1)
-	go func() { closed <- c.Close(t.Context()) }()
-	for branch := int64(2); <-order(branch) != protocol.BranchPhaseTwoCommitFailedRetryable; branch++ {
-	}
-	withdrawn := requests[*protocol.UnregisterRM](tc)
-	require.NotEmpty(t, withdrawn, "before the answer")
-	require.Equal(t, "db", withdrawn[0].Message.(*protocol.UnregisterRM).ResourceIDs)
-	repeated := order(1)
-	require.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, <-order(2))
-	close(release)
-	require.NoError(t, <-closed)
-	require.Equal(t, protocol.BranchPhaseTwoCommitted, <-repeated, "an order that runs may be repeated")
+		order(1)
+		<-started
+		closed := make(chan error, 1)
+		go func() { closed <- c.Close(t.Context()) }()
+		for branch := int64(2); <-order(branch) != protocol.BranchPhaseTwoCommitFailedRetryable; branch++ {
+		}
+		withdrawn := requests[*protocol.UnregisterRM](tc)
+		require.NotEmpty(t, withdrawn, "before the answer")
+		require.Equal(t, "db", withdrawn[0].Message.(*protocol.UnregisterRM).ResourceIDs)
+		repeated := order(1)
+		require.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, <-order(2))
+		close(release)
+		require.NoError(t, <-closed)
+		require.Equal(t, protocol.BranchPhaseTwoCommitted, <-repeated, "an order that runs may be repeated")
+	})
 }
 
 func TestCloseGivesUpWithItsContext(t *testing.T) {

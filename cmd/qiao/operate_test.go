@@ -23,6 +23,10 @@ func answering(t *testing.T, answers map[string]any) string {
 			w.WriteHeader(http.StatusNotFound)
 			answer = operator.Error{Code: "not_found", Message: "nothing is at " + r.URL.RequestURI()}
 		}
+		if o, is := answer.(operator.Overview); is && o.Now.IsZero() { // the doctor compares the clocks
+			o.Now = time.Now()
+			answer = o
+		}
 		assert.NoError(t, json.NewEncoder(w).Encode(answer))
 	}))
 	t.Cleanup(s.Close)
@@ -231,7 +235,7 @@ func TestDoctorNamesProblems(t *testing.T) {
 func TestDoctorCountsWhatIsListed(t *testing.T) {
 	t.Parallel()
 	server := answering(t, map[string]any{
-		"/api/v2/overview":                          operator.Overview{Ready: "ok", Now: time.Now(), ForOperator: 1},
+		"/api/v2/overview":                          operator.Overview{Ready: "ok", ForOperator: 1},
 		"/api/v2/transactions?limit=500&stuck=true": operator.Page[operator.Transaction]{},
 	})
 	out, err := command("doctor", "--server", server)
@@ -242,7 +246,7 @@ func TestDoctorCountsWhatIsListed(t *testing.T) {
 // A transaction that takes long may be in order: it is shown, and the command does not fail.
 func TestDoctorShowsWhatTakesLong(t *testing.T) {
 	t.Parallel()
-	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "ok", Now: time.Now(), Open: 3, Lingering: 1}})
+	server := answering(t, map[string]any{"/api/v2/overview": operator.Overview{Ready: "ok", Open: 3, Lingering: 1}})
 	out, err := command("doctor", "--server", server)
 	require.NoError(t, err)
 	assert.Contains(t, out, "NOTE    transactions: they take long, or a service hangs: 1 ")

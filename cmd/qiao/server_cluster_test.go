@@ -145,7 +145,9 @@ func orderFor(branch int64, one, two *serverClient) (asked *serverClient, order 
 // Any node serves: it has the leader decide, and passes the leader's orders on. When
 // the leader is killed another goes on with all that was acknowledged.
 func TestClusterServesOverAnyNode(t *testing.T) {
-	c := startCluster(t)
+	c := newCluster(t)
+	c.more = []string{"--answer-timeout", "20s"} // a repeated order would go to a client that the test does not read
+	c.startAll()
 	leads, others := c.leader()
 	one, two := c.all[others[0]].client(testDatabase), c.all[others[1]].client(testAction)
 

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/promtext"
@@ -97,10 +98,12 @@ func (c *colleagues) hears(services float64) {
 }
 
 func (c *colleagues) ends() {
-	page, err := c.here.Transactions(c.Context(), operator.Filter{Stuck: true})
-	require.NoError(c, err)
-	require.Len(c, page.Items, 1, "the far server knows it")
-	require.Equal(c, c.x, page.Items[0].XID)
+	require.EventuallyWithT(c, func(t *assert.CollectT) { // a list goes without the part of a server that is slow
+		page, err := c.here.Transactions(c.Context(), operator.Filter{Stuck: true})
+		require.NoError(t, err)
+		require.Len(t, page.Items, 1, "the far server knows it")
+		require.Equal(t, c.x, page.Items[0].XID)
+	}, serverPatience, 20*time.Millisecond)
 	c.seen("what the far server counts is missing", func(o operator.Overview) bool { return len(o.Away) == 1 && o.Retrying == 1 })
 
 	require.NoError(c, <-c.act(c.here, operator.Stop))
@@ -115,7 +118,7 @@ func (c *colleagues) ends() {
 	require.Equal(c, c.branch, stock.rollbackBranch(), "by way of its own server")
 	require.NoError(c, <-done)
 	c.shop.becomes(c.x, protocol.StatusRollbacked)
-	page, err = c.there.Transactions(c.Context(), operator.Filter{Stuck: true})
+	page, err := c.there.Transactions(c.Context(), operator.Filter{Stuck: true})
 	require.NoError(c, err)
 	require.Empty(c, page.Items)
 }

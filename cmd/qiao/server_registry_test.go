@@ -76,7 +76,7 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 	t.Parallel()
 	e := testenv.Etcd(t)
 	r := etcdRegistry(t, e)
-	leaving, staying := startListedServer(t, e, "--registry-leave-wait", "1s"), startListedServer(t, e)
+	leaving, staying := startListedServer(t, e, "--registry-leave-wait", "5s"), startListedServer(t, e)
 	awaitListing(t, r, leaving.address, staying.address)
 	c, err := client.Open(t.Context(), client.Config{
 		Resolver: r, ResolveEvery: time.Second, ApplicationID: "order", Logger: slog.New(slog.DiscardHandler),
@@ -148,7 +148,6 @@ func TestServerStartsWithoutItsRegistry(t *testing.T) {
 	require.NoError(t, run(client.Config{Resolver: naming.Remember(r, memory)}))
 	e.Kill()
 	require.NoError(t, run(client.Config{Resolver: naming.Remember(etcdRegistry(t, e), memory)}), "it remembers")
-	p.signal(syscall.SIGINT)
 	p.signal(syscall.SIGINT)
 	require.Equal(t, 0, p.exitCode())
 	for _, want := range []string{"not listed in the registry; trying again", e.Endpoint(), "only this machine can reach"} {

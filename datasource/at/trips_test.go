@@ -20,7 +20,8 @@ func TestRoundTripsToPostgres(t *testing.T) {
 	require.NoError(t, err)
 	var w wire
 	cfg.DialFunc = w.dial
-	connector := stdlib.GetConnector(*cfg)
+	// pgx would ping a connection that has not been used for a second.
+	connector := stdlib.GetConnector(*cfg, stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false }))
 	e := open(t, schema.PostgreSQL, connector, connector, settings{asWritten: true}, []string{
 		"CREATE TABLE cost (id BIGSERIAL PRIMARY KEY, name VARCHAR(20) NOT NULL, n INT NOT NULL)",
 		"INSERT INTO cost (name, n) VALUES ('one', 0), ('two', 0), ('three', 0)",

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -19,9 +20,12 @@ func TestLeadersAreKilled(t *testing.T) {
 	t.Log(r)
 }
 
+// steadyLeader keeps a leader in office over a stall of a busy machine. An election may lose begins that were answered, by design.
+var steadyLeader = slices.Concat(testenv.Patient, []string{"--cluster-election-timeout", "5s"})
+
 // All nodes are restarted under load, each when the one before is ready: no caller sees an error.
 func TestRollingRestart(t *testing.T) {
-	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
+	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: steadyLeader}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	require.Empty(t, r.tally.failed)

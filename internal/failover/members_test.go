@@ -10,7 +10,7 @@ import (
 
 // One node becomes three, the lead changes, and two leave again: no caller sees an error.
 func TestMembersChangeUnderLoad(t *testing.T) {
-	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), settings: testenv.Patient}, t.TempDir(), t.Logf)
+	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), settings: steadyLeader}, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	t.Log(tally)
 }

@@ -155,8 +155,8 @@ type watch struct {
 
 func startWatch(counts *tally, start time.Time, report func(Progress)) *watch {
 	w := &watch{quit: make(chan struct{})}
+	ticker := time.NewTicker(progressEvery)
 	w.done.Go(func() {
-		ticker := time.NewTicker(progressEvery)
 		defer ticker.Stop()
 		last, refusedBefore, lastAt := uint64(0), uint64(0), start
 		for {

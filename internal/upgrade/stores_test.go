@@ -180,7 +180,8 @@ func openCluster(t *testing.T, format string) storage.Store {
 	}
 	out := filepath.Join(dirs, "out")
 	require.NoError(t, run(ctx, program, "store", "copy", "--from", config, "--from-node", "c", "--to", "dir:"+out))
-	require.NoError(t, lent.Wait())
+	cancel() // one lender is enough for the copy, and the other one is not told of the end if it came late
+	_ = lent.Wait()
 	return openLog(t, out)
 }
 

@@ -125,10 +125,13 @@ func TestNextBestAtOnce(t *testing.T) {
 	x := tm.begin()
 	branch := rm.register(x, stock, "t:1")
 	// The link is held up: b does not hear that the client has gone.
-	held := make(chan struct{})
-	b.relay.Set(heldUp(held))
+	withdrawn, held := make(chan struct{}), make(chan struct{})
+	b.relay.Set(relay.Trap{Message: protocol.TypeUnregisterRM, Nth: 1, Fate: relay.Held, Act: func() {
+		close(withdrawn)
+		<-held
+	}})
 	rm.end()
-	eventually(t, func() bool { return a.peers.Stats().RMs == 0 })
+	<-withdrawn
 	tm.commit(x)
 	eventually(t, func() bool { return b.Stats().Relayed == 1 })
 	close(held)
@@ -170,6 +173,8 @@ func TestNodeThatReadsNothing(t *testing.T) {
 		require.Less(t, asked, 1000)
 		a.Forward(l.Addr().String(), coordinator.Caller{ClientID: "c"}, request, nil, count)
 	}
+	_, err = io.CopyN(io.Discard, nc, 1<<10) // more than heartbeats: a request has left
+	require.NoError(t, err)
 	require.NoError(t, nc.Close())
 	eventually(t, func() bool {
 		mu.Lock()
@@ -239,11 +244,6 @@ func TestNewLinkEndsTheOldOne(t *testing.T) {
 	again.Close(errors.New("the test ends it"))
 	b.knows(0)
 	require.Equal(t, 0, b.Stats().Guests)
-}
-
-// heldUp holds the next withdrawal of a client back until the channel is closed.
-func heldUp(until chan struct{}) relay.Trap {
-	return relay.Trap{Message: protocol.TypeUnregisterRM, Nth: 1, Fate: relay.Held, Act: func() { <-until }}
 }
 
 func encodeV2(m protocol.Message) ([]byte, error) { return native.AppendV2(nil, m) }

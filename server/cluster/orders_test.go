@@ -51,7 +51,7 @@ func TestOrderReachesAClientThatNamesNoResources(t *testing.T) {
 	again := a.client("shop", "")
 	// One-way, as only seata-go registers.
 	require.NoError(t, again.conn.Send(&protocol.RegisterTM{Identity: protocol.Identity{Version: "1.1.0", ApplicationID: "shop"}}))
-	b.knows(1)
+	eventually(t, func() bool { return b.peers.Serves(stock, "shop:127.0.0.1:1", false) })
 	tm.rollback(x)
 	require.Equal(t, branch, again.order())
 	tm.is(x, protocol.StatusRollbacked)

@@ -34,13 +34,13 @@ func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 // end takes what came back for an order.
 func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	a, c := judge(o, r.answers.Rollback, m, err), r.c
-	if a.Status == protocol.BranchUnknown {
-		c.stats.unanswered.Add(1)
-	}
 	if isDone(a.Status) {
 		c.waits.remove(o.ResourceID, r.xid)
 	} else {
 		c.waits.add(c.cfg.Clock(), o.ResourceID, r.xid, o.ClientID, txn.Problem{Status: a.Status, Text: a.Reason}.Why())
+	}
+	if a.Status == protocol.BranchUnknown {
+		c.stats.unanswered.Add(1)
 	}
 	r.answered(a)
 }

@@ -235,6 +235,10 @@ func TestANodeThatOthersKnowByAnotherAddress(t *testing.T) {
 		p.awaitReady()
 	}
 	for leader := pods["c"].leader(); leader != "c"; leader = pods["c"].leader() { // the lead goes round
+		if leader == "" { // an election is under way
+			pods["c"].awaitReady()
+			continue
+		}
 		pods[leader].end()
 		pods[leader].start(pods[leader].host)
 		pods[leader].awaitReady()

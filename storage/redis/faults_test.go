@@ -206,10 +206,11 @@ func TestFailOver(t *testing.T) {
 	replica := testenv.RedisReplica(t, primary)
 	sentinel := testenv.RedisSentinel(t, primary)
 	sentinel.Await(t, "INFO sentinel", "slaves=1")
-	s := open(t, Config{
+	cfg := Config{
 		Mode: Sentinel, MasterName: "main", Sentinels: []string{sentinel.Addr()},
 		WaitReplicas: 1, Timeout: time.Second, WaitTimeout: 300 * time.Millisecond, Lease: lease,
-	})
+	}
+	s := open(t, cfg)
 	w := startWriters(t, s)
 	w.more(200)
 	primary.Kill()
@@ -218,6 +219,10 @@ func TestFailOver(t *testing.T) {
 	sentinel.Do(t, "SENTINEL SET main down-after-milliseconds 60000") // a busy machine is no reason for another fail-over
 	testenv.RedisReplica(t, replica)                                  // nothing is acknowledged without one
 	w.more(200)
+	w.stop()
+	w.all.Wait()
+	cfg.Timeout, cfg.WaitTimeout = patience, patience // each read waits for the replica, and none may fail
+	w.s = open(t, cfg)
 	w.end()
 	require.NoError(t, s.Err(), "the node goes on although its lease ended meanwhile")
 }

@@ -71,7 +71,7 @@ func (s *Store) Away() map[string]error {
 func (s *Store) Returned() <-chan struct{} { return s.done }
 
 // Return tells the nodes that lend their logs that the copy is done. The error names those that have not heard it, which
-// have to be ended by hand.
+// have to be ended by hand, as does one that has not yet told this node that it lends.
 func (s *Store) Return() (err error) {
 	for _, p := range s.links.Peers() {
 		if p.Duty != Lend {

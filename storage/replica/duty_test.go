@@ -93,7 +93,7 @@ func TestRecoveryFromOneNode(t *testing.T) {
 	apply(t, c, 1)
 	eventually(t, "the last node knows whose directories vote", func() bool {
 		notes, err := c[2].get().Notes(t.Context(), "cluster directory")
-		return err == nil && len(notes) == 3
+		return err == nil && len(notes) == 3 && c[2].get().Stats().Branches == 2
 	})
 	lost := []string{c[0].get().Identity().NodeID, c[1].get().Identity().NodeID}
 	for _, n := range c {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/replica"
@@ -16,10 +17,13 @@ func TestConformanceOfACluster(t *testing.T) {
 	storetest.Run(t, func(t *testing.T) storetest.Factory {
 		t.Parallel() // each waits for an election
 		c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
+		election := 4 * time.Second // the tests of Submit and Stats need one leader until the store is opened again
 		return storetest.Factory{Durable: true, Open: func(t *testing.T) storage.Store {
 			for _, n := range c {
+				n.election = election
 				n.start(c.members()...)
 			}
+			election = time.Second
 			w := &whole{t: t, nodes: c}
 			w.leader.Store(c.leader(t).get())
 			eventually(t, "the leader has written who takes part", func() bool { // some time after it has begun to lead

@@ -88,7 +88,9 @@ func TestAReplicaIsWaitedFor(t *testing.T) {
 }
 
 func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
-	cfg.CreateTables, cfg.Timeout = true, 3*time.Second
+	cfg.CreateTables = true
+	require.NoError(t, open(t, cfg).Close()) // creating the tables may take longer than the short time-out
+	cfg.Timeout = 3 * time.Second
 	s := open(t, cfg)
 	x := begin(t, s, 100, "t:1").XID
 	alter := func(how []string) {
@@ -96,9 +98,16 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 			_, err := s.db.ExecContext(t.Context(), statement)
 			require.NoError(t, err)
 		}
-		time.Sleep(100 * time.Millisecond) // the sessions hear of it
 	}
 	alter(away)
+	if cfg.Type == "postgresql" {
+		// Commits wait once the checkpointer has read the setting. It is signalled with the sessions, and reads it before its next checkpoint.
+		require.Eventually(t, func() bool {
+			var names string
+			return s.db.QueryRowContext(t.Context(), "SHOW synchronous_standby_names").Scan(&names) == nil && names != ""
+		}, time.Minute, 10*time.Millisecond)
+		alter([]string{"CHECKPOINT"})
+	}
 	require.ErrorIs(t, s.Apply(t.Context(), &storage.Batch{XID: x, Revision: 1, Remove: []int64{101}}), storage.ErrUnknown)
 	_, err := s.Load(t.Context(), x)
 	require.ErrorIs(t, err, storage.ErrUnavailable)

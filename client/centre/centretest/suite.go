@@ -217,7 +217,7 @@ func comesBackEmpty(t *testing.T, w *world) {
 		_, _ = f.Source.Read(t.Context()) // as Run does each minute
 		settings, err := reader.Read(t.Context())
 		return err == nil && len(settings) == 0 && strings.Contains(f.logged(), "no settings left")
-	}, patience, 20*time.Millisecond, "%s", f.logged())
+	}, time.Minute+patience, 20*time.Millisecond, "%s", f.logged()) // a watch may miss so quick a restart; Run looks each minute
 	f.await("server.a=1")
 	w.system.Put(t, w.server, "server.a=2\n")
 	f.await("server.a=2")

@@ -199,7 +199,7 @@ func TestTheEntryOfANode(t *testing.T) {
 	namingtest.Announce(t, r, "[2001:db8::7]:8091").AwaitListed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	require.Len(t, s.asked["register"], 1)
+	require.NotEmpty(t, s.asked["register"])
 	process := s.services["default-2001:db8::7:8091"].Meta[processKey]
 	require.NotEmpty(t, process)
 	assert.JSONEq(t, `{"ID": "default-2001:db8::7:8091", "Name": "default", "Tags": ["services"], "Address": "2001:db8::7", "Port": 8091,

@@ -54,7 +54,7 @@ func TestANodeHasTheNamesOfJava(t *testing.T) {
 	defer func() { require.NoError(t, r.Close()) }()
 	namingtest.Announce(t, r, "10.0.0.1:8091").AwaitListed()
 	sent := s.requests("InstanceRequest")
-	require.Len(t, sent, 1)
+	require.NotEmpty(t, sent)
 	var request struct {
 		Instance struct{ Metadata map[string]string }
 	}

@@ -411,8 +411,8 @@ func forgetful(t *testing.T, w *world) { comesBack(t, w, w.server.Forget) }
 
 // comesBack: whatever was lost meanwhile, nodes are listed and changes told of.
 func comesBack(t *testing.T, w *world, meanwhile func()) {
-	clients := w.registry()
-	n := w.announce(w.registry(), one)
+	clients, own := w.registry(), w.registry()
+	n := w.announce(own, one)
 	n.AwaitListed()
 	changes := Watch(t, clients)
 	awaitTold(t, clients, changes, one)
@@ -422,6 +422,7 @@ func comesBack(t *testing.T, w *world, meanwhile func()) {
 	meanwhile()
 	w.server.Restart()
 	AwaitFound(t, clients, one)
+	AwaitFound(t, own, one) // the entry may have survived while the node's own connection still pauses between attempts
 	n.AwaitListed()
 	more := w.announce(w.registry(), two)
 	awaitTold(t, clients, changes, one, two)

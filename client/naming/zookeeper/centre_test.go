@@ -23,7 +23,12 @@ import (
 
 func TestCentreConformance(t *testing.T) {
 	centretest.System{
-		Start: func(t *testing.T) centretest.Server { return server{testenv.ZooKeeper(t)} },
+		Start: func(t *testing.T) centretest.Server {
+			s := server{testenv.ZooKeeper(t)}
+			_, _, err := raw(t, s.Address()).Exists("/") // the first session of a cold JVM may take longer than a centre waits
+			require.NoError(t, err)
+			return s
+		},
 		Open: func(t *testing.T, address string) centre.Source {
 			r, err := zookeeper.New(zookeeper.Config{Servers: []string{address}, Logger: slog.New(slog.DiscardHandler)})
 			require.NoError(t, err)

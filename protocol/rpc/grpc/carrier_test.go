@@ -331,13 +331,20 @@ func TestBrokenConnections(t *testing.T) {
 		"a push":                        {"000005" + "05" + "04" + "00000001" + "0000000282", "PROTOCOL_ERROR"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, Options{}, rpc.Options{})
-			b := w.bare()
-			_, err := b.Write(unhex(t, test.bytes))
-			require.NoError(t, err)
-			require.Equal(t, test.want, b.next().(*http2.GoAwayFrame).ErrCode.String())
-			require.NoError(t, b.Close())
-			require.Error(t, <-w.ended)
+			synctest.Test(t, func(t *testing.T) { // the carrier has only a second for its last words
+				ours, theirs := net.Pipe()
+				ended := make(chan error, 1)
+				go func() { ended <- NewCarrier(theirs, Options{}).Serve() }()
+				_, err := io.WriteString(ours, http2.ClientPreface)
+				require.NoError(t, err)
+				b := &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}
+				require.NoError(t, b.WriteSettings())
+				_, err = b.Write(unhex(t, test.bytes))
+				require.NoError(t, err)
+				require.Equal(t, test.want, b.next().(*http2.GoAwayFrame).ErrCode.String())
+				require.NoError(t, b.Close())
+				require.Error(t, <-ended)
+			})
 		})
 	}
 	w := newWorld(t, Options{}, rpc.Options{})

@@ -89,6 +89,8 @@ test("an administrator logs in, adds an account, makes a token and logs out", as
   await page.getByText("this is the last administrator").waitFor();
   await page.getByText("make somebody else an administrator first").waitFor();
   await page.getByLabel("Role of bob").selectOption("operate");
+  // Only a redraw sets the attribute. Until then the button has the revision before the change, which the server refuses.
+  await page.getByLabel("Role of bob").locator('option[value="operate"][selected]').waitFor({ state: "attached" });
   await page.getByRole("button", { name: "Remove bob" }).click();
   await page.getByRole("cell", { name: "bob", exact: true }).waitFor({ state: "detached" });
 
