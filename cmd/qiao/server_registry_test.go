@@ -100,6 +100,7 @@ func TestClientsFollowServersInEtcd(t *testing.T) {
 	leaving.signal(syscall.SIGTERM)
 	for !leaving.hasExited() {
 		home()
+		time.Sleep(5 * time.Millisecond)
 	}
 	require.Equal(t, 0, leaving.exitCode())
 	coming := startListedServer(t, e)

@@ -21,7 +21,7 @@ func TestLeadersAreKilled(t *testing.T) {
 }
 
 // steadyLeader keeps a leader in office over a stall of a busy machine. An election may lose begins that were answered, by design.
-var steadyLeader = slices.Concat(testenv.Patient, []string{"--cluster-election-timeout", "5s"})
+var steadyLeader = slices.Concat(testenv.Patient, []string{"--cluster-election-timeout", "3s"})
 
 // All nodes are restarted under load, each when the one before is ready: no caller sees an error.
 func TestRollingRestart(t *testing.T) {

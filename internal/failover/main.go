@@ -138,6 +138,9 @@ func run(ctx context.Context, o options, dir string, say func(string, ...any)) (
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, l.stop()) }()
+	if _, err := l.begunAfter(ctx, time.Now()); err != nil { // a new cluster may not serve yet
+		return nil, err
+	}
 	r = &report{callers: o.callers}
 	for range o.kills {
 		if err := sleep(ctx, o.pause); err != nil {

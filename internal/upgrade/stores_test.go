@@ -175,13 +175,17 @@ func openCluster(t *testing.T, format string) storage.Store {
 	var lent errgroup.Group
 	for _, name := range []string{"a", "b"} {
 		lent.Go(func() error {
-			return run(ctx, program, "store", "lend", "--config", config, "--cluster-node", name, "--data", filepath.Join(dirs, name))
+			err := run(ctx, program, "store", "lend", "--config", config, "--cluster-node", name, "--data", filepath.Join(dirs, name))
+			if ctx.Err() != nil { // the test has ended it
+				return nil
+			}
+			return err
 		})
 	}
 	out := filepath.Join(dirs, "out")
 	require.NoError(t, run(ctx, program, "store", "copy", "--from", config, "--from-node", "c", "--to", "dir:"+out))
 	cancel() // one lender is enough for the copy, and the other one is not told of the end if it came late
-	_ = lent.Wait()
+	require.NoError(t, lent.Wait())
 	return openLog(t, out)
 }
 

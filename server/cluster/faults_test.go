@@ -8,6 +8,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -125,13 +126,14 @@ func TestNextBestAtOnce(t *testing.T) {
 	x := tm.begin()
 	branch := rm.register(x, stock, "t:1")
 	// The link is held up: b does not hear that the client has gone.
-	withdrawn, held := make(chan struct{}), make(chan struct{})
+	var withdrawn atomic.Bool
+	held := make(chan struct{})
 	b.relay.Set(relay.Trap{Message: protocol.TypeUnregisterRM, Nth: 1, Fate: relay.Held, Act: func() {
-		close(withdrawn)
+		withdrawn.Store(true)
 		<-held
 	}})
 	rm.end()
-	<-withdrawn
+	eventually(t, withdrawn.Load)
 	tm.commit(x)
 	eventually(t, func() bool { return b.Stats().Relayed == 1 })
 	close(held)

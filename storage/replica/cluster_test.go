@@ -161,14 +161,16 @@ func TestALeaderWithoutAMajorityDoesNotHang(t *testing.T) {
 			n.stop()
 		}
 	}
-	hung := false
+	// After a stall of the machine it does hang, until its next round. A fault would last until the lead is lost.
+	inARow, longest := 0, 0
 	eventually(t, "it leads no more", func() bool {
-		began := time.Now()
-		_, err := left.get().Parts(t.Context()) // a round of its loop: a node that stands still for a second does hang
-		hung = hung || err == nil && left.get().Hangs() && time.Since(began) < time.Second
+		if inARow++; !left.get().Hangs() {
+			inARow = 0
+		}
+		longest = max(longest, inARow)
 		return left.get().Role().Leader == ""
 	})
-	require.False(t, hung)
+	require.Less(t, longest, 100)
 }
 
 func apply(t testing.TB, c cluster, id int64) {
