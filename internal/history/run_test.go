@@ -60,6 +60,8 @@ type process struct {
 	partial []byte // the line that is being written
 	// committed are its transactions that have committed.
 	committed int
+	// done: its clients have ended. One of them may begin a transaction after another has committed the last one that is needed.
+	done bool
 }
 
 // newRun makes the tables in the databases.
@@ -180,6 +182,7 @@ func (r *run) start(processes, clients int) {
 			require.NoError(r.t, p.Kill())
 			r.follow(p)
 			p.partial = p.partial[:0] // nobody will write the rest
+			p.done = false
 			p.service.Life, p.service.Before = r.lives, p.committed
 			r.lives++
 			r.launch(p)
@@ -203,6 +206,10 @@ func (r *run) follow(p *process) {
 		var e entry
 		require.NoError(r.t, json.Unmarshal(p.partial, &e), "%s", p.partial)
 		p.partial = p.partial[:0]
+		if e.Done {
+			p.done = true
+			continue
+		}
 		r.entries[e.ID] = e
 		if e.Ended && e.Outcome == Committed {
 			p.committed++
@@ -256,7 +263,7 @@ func (r *run) work(strikes ...string) {
 			r.strikes[strikes[0]]()
 			at, strikes = at[1:], strikes[1:]
 		}
-		if !slices.ContainsFunc(r.processes, func(p *process) bool { return p.committed < r.commits }) && len(at) == 0 {
+		if !slices.ContainsFunc(r.processes, func(p *process) bool { return !p.done }) && len(at) == 0 {
 			return
 		}
 		require.True(r.t, time.Now().Before(deadline), "no transaction was committed for %v, after %d", patience, last)

@@ -44,6 +44,8 @@ type service struct {
 type entry struct {
 	Transaction
 	Ended bool
+	// Done is on a line of its own: all clients of the process have ended.
+	Done bool `json:",omitempty"`
 	// Error is what its client was told.
 	Error string `json:",omitempty"`
 }
@@ -87,6 +89,9 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 		defer ready.Close()
 	}
 	if err := s.work(ctx, &clients, log); err != nil {
+		return err
+	}
+	if err := write(log, entry{Done: true}); err != nil {
 		return err
 	}
 	<-done

@@ -33,12 +33,12 @@ func (p *Peer) Do(c Command) Answer {
 	began := time.Now()
 	a := p.ask(c)
 	if c["op"] == "rollback" && time.Since(began) >= AnswerTimeout {
-		a = p.repeatWhile(Command{"op": "status", "xid": c["xid"]}, a, func(a Answer) bool {
-			return a.Status == "Rollbacking" || a.Status == "RollbackRetrying"
-		})
+		a = p.repeatWhile(Command{"op": "status", "xid": c["xid"]}, a, rollsBack)
 	}
 	return a
 }
+
+func rollsBack(a Answer) bool { return a.Status == "Rollbacking" || a.Status == "RollbackRetrying" }
 
 // repeatWhile gives a command for as long as the last answer is a preliminary one.
 func (p *Peer) repeatWhile(c Command, last Answer, preliminary func(Answer) bool) Answer {

@@ -333,9 +333,16 @@ func (m *mixed) testJavaUndoesGo(t *testing.T) {
 	}
 	m.stopGo(t)
 	defer m.startGo(t, datasource.Config{})
-	require.Equal(t, "Rollbacked", m.java.Must(Command{"op": "rollback", "xid": x}).Status)
+	m.rollBackWithoutGo(t, x)
 	assert.Equal(t, before, accounts(t, m.plain))
 	m.noUndoLeft(t)
+}
+
+// rollBackWithoutGo has Java roll back. The first order may still go to the Go service that has just stopped, and is then repeated.
+func (m *mixed) rollBackWithoutGo(t *testing.T, x string) {
+	a := m.java.Must(Command{"op": "rollback", "xid": x})
+	a = m.java.repeatWhile(Command{"op": "status", "xid": x}, a, rollsBack)
+	require.Equal(t, "Rollbacked", a.Status)
 }
 
 // noUndoLeft sees that no record is left; a rollback that found none leaves a row

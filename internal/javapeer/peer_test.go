@@ -183,7 +183,8 @@ func testTimeout(t *testing.T, java *Peer) {
 	assert.Eventually(t, func() bool {
 		return java.Must(Command{"op": "status", "xid": x}).Status == "TimeoutRollbacked"
 	}, patience, 50*time.Millisecond)
-	assert.Equal(t, []string{fmt.Sprint("try ", branch), fmt.Sprint("cancel ", branch)}, java.Must(Command{"op": "events"}).Events)
+	// The cancel may overtake the try of a branch that is registered.
+	assert.ElementsMatch(t, []string{fmt.Sprint("try ", branch), fmt.Sprint("cancel ", branch)}, java.Must(Command{"op": "events"}).Events)
 }
 
 // testAnswers has Seata's own template read what a coordinator answers: it

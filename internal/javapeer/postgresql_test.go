@@ -109,7 +109,7 @@ func (m *mixed) testJavaUndoesGosTypes(t *testing.T) {
 	require.NotEqual(t, before, all())
 	m.stopGo(t)
 	defer m.startGo(t, datasource.Config{})
-	require.Equal(t, "Rollbacked", m.java.Must(Command{"op": "rollback", "xid": x}).Status)
+	m.rollBackWithoutGo(t, x)
 	assert.Equal(t, before, all())
 	assert.Equal(t, accountsBefore, accounts(t, m.plain))
 	assert.Equal(t, []string{"one"}, m.column(t, "SELECT name FROM code"))

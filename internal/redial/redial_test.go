@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -67,7 +68,7 @@ func callers(t *testing.T, server *httptest.Server, secure *tls.Config) map[stri
 		"a participant over HTTP": participant(server.URL),
 		"a participant over gRPC": participant(strings.Replace(server.URL, "https", "grpcs", 1) + "/shop.Stock/Take"),
 		"a registry": func(ctx context.Context) error {
-			_, err := registry.Ask(ctx, webapi.Question{Method: http.MethodGet, Path: "/"}, nil)
+			_, err := registry.Ask(ctx, webapi.Question{Method: http.MethodGet, Path: "/", Wait: time.Minute}, nil)
 			return err
 		},
 		"a service of a saga": func(ctx context.Context) error {

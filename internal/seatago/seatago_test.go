@@ -31,10 +31,14 @@ import (
 )
 
 // settings are those of a seatago.yml that are needed. The validation of data is off because
-// that of seata-go 1.2.0 fails when a table has a column that the statement does not set.
+// that of seata-go 1.2.0 fails when a table has a column that the statement does not set. Heartbeats are
+// rare because they have ids of their own, and one takes the answer to a waiting request with the same id.
 const settings = `seata:
   application-id: stock
   tx-service-group: default_tx_group
+  getty:
+    session:
+      cron-period: 10m
   client:
     undo:
       log-table: undo_log

@@ -50,7 +50,11 @@ func (w *world) lateBranch(java, ours *side) {
 		w.waiting(1)
 		require.Equal(w.t, "Rollbacked", ours.decide(x, "rollback"))
 		require.NoError(w.t, tx.Rollback())
-		require.Empty(w.t, (<-registered).Error, "Java has registered it, and the client commits its local transaction")
+		if refused := (<-registered).Error; refused != "" { // the branch's rollback may overtake its local commit
+			late := regexp.MustCompile("registered a branch after its transaction's end.* xid=" + regexp.QuoteMeta(x))
+			require.Eventually(w.t, func() bool { return late.MatchString(w.ours.Log()) }, patience, 20*time.Millisecond,
+				"Java has not registered it: %s", refused)
+		}
 		w.settled(x)
 		require.Equal(w.t, before, w.money(6))
 	})
