@@ -115,23 +115,7 @@ func (s poolSession) Query(ctx context.Context, query string, args ...any) ([][]
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
-	columns, err := rows.Columns()
-	if err != nil {
-		return nil, err
-	}
-	var all [][]any
-	for rows.Next() {
-		row, into := make([]any, len(columns)), make([]any, len(columns))
-		for i := range row {
-			into[i] = &row[i]
-		}
-		if err := rows.Scan(into...); err != nil {
-			return nil, err
-		}
-		all = append(all, row)
-	}
-	return all, rows.Err()
+	return wrap.ScanAll(rows)
 }
 
 func (s poolSession) Exec(ctx context.Context, query string, args ...any) (int64, error) {

@@ -122,7 +122,7 @@ func (t *localTx) run(ctx context.Context, query string, work func() error) erro
 	}
 	if err := work(); err != nil {
 		if t.usable(ctx) != nil { // and so the statement was interrupted
-			return fmt.Errorf("%w (%w)", t.lost, wrap.NotRepeatable(err))
+			return t.withReason(err)
 		}
 		return r.db.explain(err)
 	}
