@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -131,7 +132,7 @@ func (p transport) serve(t *testing.T, handler any, info *common.ServiceInfo, op
 		err = srv.RegisterService(handler, append(opts, server.WithSerialization(constant.Hessian2Serialization))...)
 	}
 	require.NoError(t, err)
-	start(t, srv, address)
+	start(t, srv, address, p.iface(t))
 	return address
 }
 
@@ -147,10 +148,12 @@ func (p transport) newServer(t *testing.T, address string, opts ...server.Server
 	return srv
 }
 
-func start(t *testing.T, srv *server.Server, address string) {
+// start returns when srv accepts connections and has published the named interfaces: its port opens with the first of them.
+func start(t *testing.T, srv *server.Server, address string, names ...string) {
 	t.Helper()
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve() }()
+	pending := func(name string) bool { return !srv.GetServiceOptionsByInterfaceName(name).IsExport() }
 	for {
 		select {
 		case err := <-ended:
@@ -160,9 +163,11 @@ func start(t *testing.T, srv *server.Server, address string) {
 			return
 		default:
 		}
-		if conn, err := net.DialTimeout("tcp", address, time.Second); err == nil {
-			require.NoError(t, conn.Close())
-			return
+		if !slices.ContainsFunc(names, pending) {
+			if conn, err := net.DialTimeout("tcp", address, time.Second); err == nil {
+				require.NoError(t, conn.Close())
+				return
+			}
 		}
 		runtime.Gosched()
 	}

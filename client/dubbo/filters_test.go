@@ -404,8 +404,7 @@ func TestWhereTheProviderFilterIsNamed(t *testing.T) {
 		srv := p.newServer(t, address, server.WithServerFilter(dubbo.ProviderFilters), server.WithServerSerialization(constant.Hessian2Serialization))
 		require.NoError(t, srv.RegisterService(&Echo{}, server.WithInterface(p.iface(t))))
 		require.NoError(t, srv.RegisterService(&Own{}, server.WithInterface(p.iface(t)+"Own"), server.WithFilter(constant.DefaultServiceFilters)))
-		start(t, srv, address)
-		require.Error(t, srv.Serve()) // a second one is refused, but only when the first has exported both services
+		start(t, srv, address, p.iface(t), p.iface(t)+"Own")
 		ctx := xid.NewContext(t.Context(), theXID)
 		got, err := p.dial(t, address).where(ctx, "x")
 		require.NoError(t, err)

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net"
+	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/client"
 	_ "dubbo.apache.org/dubbo-go/v3/cluster/cluster/failover"
@@ -78,25 +79,30 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	extension.GetProtocol(at.protocol) // dubbo-go makes it at its first use, without a lock: not in a goroutine beside clients
 	ended := make(chan error, 1)
 	go func() { ended <- srv.Serve() }() // until the process ends: dubbo-go's servers have no end of their own
-	if err := at.await(ended); err != nil {
-		return at, err
+	for !published(srv, handlers) || !at.answers() {
+		select {
+		case err := <-ended:
+			return at, fmt.Errorf("the Dubbo server ended: %w", err)
+		case <-time.After(5 * time.Millisecond):
+		}
 	}
-	_ = srv.Serve() // the port opens with the first service; a second Serve is refused, but only when all are published
 	return at, nil
 }
 
-// await returns when the server answers.
-func (r remote) await(ended <-chan error) error {
-	for {
-		if conn, err := net.Dial("tcp", r.address); err == nil {
-			return conn.Close()
-		}
-		select {
-		case err := <-ended:
-			return fmt.Errorf("the Dubbo server ended: %w", err)
-		default:
+// published tells whether all services are published. An open port does not show that: it opens with the first service.
+func published(srv *server.Server, handlers map[string]any) bool {
+	for name := range handlers {
+		if !srv.GetServiceOptionsByInterfaceName(name).IsExport() {
+			return false
 		}
 	}
+	return true
+}
+
+// answers tells whether the server accepts connections.
+func (r remote) answers() bool {
+	conn, err := net.Dial("tcp", r.address)
+	return err == nil && conn.Close() == nil
 }
 
 // withoutIDL tells dubbo-go that there is no generated code. Over dubbo it could have

@@ -197,7 +197,24 @@ func serve(ports map[string]int, b *Bank, w *Wallet) (ended chan error, err erro
 	}
 	ended = make(chan error, 2)
 	go func() { ended <- s.Serve() }()
+	for _, name := range []string{bankInterface, walletInterface} { // the ports open with the first service
+		for !s.GetServiceOptionsByInterfaceName(name).IsExport() {
+			if err := pause(ended); err != nil {
+				return nil, err
+			}
+		}
+	}
 	return ended, nil
+}
+
+// pause waits between two looks at a server that starts, and fails if it has ended.
+func pause(ended chan error) error {
+	select {
+	case err := <-ended:
+		return fmt.Errorf("the server ended: %w", err)
+	case <-time.After(5 * time.Millisecond):
+		return nil
+	}
 }
 
 // listening returns when both protocols answer: dubbo-go does not say.
@@ -211,10 +228,8 @@ func listening(ports map[string]int, ended chan error) error {
 				}
 				break
 			}
-			select {
-			case err := <-ended:
-				return fmt.Errorf("the server ended: %w", err)
-			case <-time.After(5 * time.Millisecond):
+			if err := pause(ended); err != nil {
+				return err
 			}
 		}
 	}
