@@ -221,6 +221,11 @@ func TestFailOver(t *testing.T) {
 	w.more(200)
 	w.stop()
 	w.all.Wait()
+	last := w.states[len(w.states)-1]
+	require.Eventually(t, func() bool {
+		got, err := s.Load(t.Context(), last.XID)
+		return err == nil && got.Revision >= last.Revision
+	}, time.Minute, 10*time.Millisecond, "the store that lived through the fail-over reads from the new primary")
 	cfg.Timeout, cfg.WaitTimeout = patience, patience // each read waits for the replica, and none may fail
 	w.s = open(t, cfg)
 	w.end()

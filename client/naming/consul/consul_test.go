@@ -196,10 +196,11 @@ func TestTheEntryOfANode(t *testing.T) {
 	t.Parallel()
 	s := startStandIn(t)
 	r := open(t, Config{Address: s.address})
-	namingtest.Announce(t, r, "[2001:db8::7]:8091").AwaitListed()
+	node := namingtest.Announce(t, r, "[2001:db8::7]:8091")
+	node.AwaitListed()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	require.NotEmpty(t, s.asked["register"])
+	node.RegisteredOnce(len(s.asked["register"]))
 	process := s.services["default-2001:db8::7:8091"].Meta[processKey]
 	require.NotEmpty(t, process)
 	assert.JSONEq(t, `{"ID": "default-2001:db8::7:8091", "Name": "default", "Tags": ["services"], "Address": "2001:db8::7", "Port": 8091,

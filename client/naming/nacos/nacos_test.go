@@ -52,9 +52,10 @@ func TestANodeHasTheNamesOfJava(t *testing.T) {
 	r, err := New(Config{Servers: []string{s.address}})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
-	namingtest.Announce(t, r, "10.0.0.1:8091").AwaitListed()
+	node := namingtest.Announce(t, r, "10.0.0.1:8091")
+	node.AwaitListed()
 	sent := s.requests("InstanceRequest")
-	require.NotEmpty(t, sent)
+	node.RegisteredOnce(len(sent))
 	var request struct {
 		Instance struct{ Metadata map[string]string }
 	}

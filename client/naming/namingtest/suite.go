@@ -156,6 +156,7 @@ type Node struct {
 	t      *testing.T
 	cancel context.CancelFunc
 	ended  chan error
+	began  time.Time
 
 	mu     sync.Mutex
 	states []error
@@ -166,7 +167,7 @@ func (w *world) announce(r Registry, address string) *Node { return Announce(w.t
 // Announce has r list a node until the test ends.
 func Announce(t *testing.T, r naming.Announcer, address string) *Node {
 	ctx, cancel := context.WithCancel(t.Context())
-	n := &Node{t: t, cancel: cancel, ended: make(chan error, 1)}
+	n := &Node{t: t, cancel: cancel, ended: make(chan error, 1), began: time.Now()}
 	go func() {
 		n.ended <- r.Announce(ctx, address, func(err error) {
 			n.mu.Lock()
@@ -202,6 +203,15 @@ func (n *Node) last() (state error, any bool) {
 func (n *Node) AwaitListed() {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool { err, any := n.last(); return any && err == nil }, patience, 5*time.Millisecond, "listed")
+}
+
+// RegisteredOnce checks the number of registrations that the registry has received: one, and a further one only for each
+// time-out of a request that fits into the time since Announce.
+func (n *Node) RegisteredOnce(received int) {
+	n.t.Helper()
+	const requestWait = 3 * time.Second // of every registry's client
+	require.Positive(n.t, received, "registrations")
+	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/requestWait), "registrations")
 }
 
 // AwaitTrouble returns why the node is not listed, as soon as state has heard of reason.
