@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -64,11 +65,9 @@ func (c *clusterProcesses) flags(name string) []string {
 			address = rest
 		}
 	}
-	return append([]string{
-		"--cluster-nodes", c.nodes, "--cluster-node", name, "--listen", address,
-		// A busy disk or processor does not take the lead from a node so soon.
-		"--retry-after", "100ms", "--cluster-election-timeout", "3s", "--answer-timeout", "3s",
-	}, c.more...)
+	return slices.Concat([]string{
+		"--cluster-nodes", c.nodes, "--cluster-node", name, "--listen", address, "--retry-after", "100ms", "--answer-timeout", "3s",
+	}, testenv.SteadyLeader, c.more)
 }
 
 // stopAll stops the servers that run, one after the other.

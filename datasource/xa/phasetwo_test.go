@@ -230,14 +230,6 @@ func TestAnotherProcessWhileTheSessionIsHeld(t *testing.T) {
 	})
 }
 
-// awaitSessionsEnd returns when no session has a transaction.
-func (e *env) awaitSessionsEnd() {
-	require.Eventually(e.t, func() bool {
-		open, err := testenv.OpenTransactions(e.t.Context(), e.plain)
-		return err == nil && open == 0
-	}, patience, 10*time.Millisecond)
-}
-
 // A process that stands still after it has seen the session looks again before it gives up.
 func TestAnOrderOutlastsItsWaitForTheSession(t *testing.T) {
 	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {

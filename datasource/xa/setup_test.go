@@ -299,14 +299,20 @@ func (e *env) inDoubt(x string) (ids []int64) {
 	return ids
 }
 
-// clean sees that no connection of the pool is in a transaction, and that no
-// lock is left.
-func (e *env) clean() {
+// awaitSessionsEnd returns when no session has a transaction.
+func (e *env) awaitSessionsEnd() {
 	e.t.Helper()
 	require.Eventually(e.t, func() bool {
 		open, err := testenv.OpenTransactions(e.t.Context(), e.plain)
 		return err == nil && open == 0
 	}, patience, 10*time.Millisecond, "a session is inside a transaction")
+}
+
+// clean sees that no connection of the pool is in a transaction, and that no
+// lock is left.
+func (e *env) clean() {
+	e.t.Helper()
+	e.awaitSessionsEnd()
 	e.db.SetMaxOpenConns(1)
 	defer e.db.SetMaxOpenConns(0)
 	ctx, cancel := context.WithTimeout(e.t.Context(), patience)

@@ -20,8 +20,8 @@ func TestLeadersAreKilled(t *testing.T) {
 	t.Log(r)
 }
 
-// steadyLeader keeps a leader in office over a stall of a busy machine. An election may lose begins that were answered, by design.
-var steadyLeader = slices.Concat(testenv.Patient, []string{"--cluster-election-timeout", "3s"})
+// steadyLeader is for tests in which no caller may see an error: an election may lose begins that were answered, by design.
+var steadyLeader = slices.Concat(testenv.Patient, testenv.SteadyLeader)
 
 // All nodes are restarted under load, each when the one before is ready: no caller sees an error.
 func TestRollingRestart(t *testing.T) {

@@ -46,7 +46,7 @@ const anyNode = "client.loadBalance.type=RandomLoadBalance"
 func startClustered(t *testing.T, settings ...string) *clustered {
 	testenv.NeedJava(t)
 	// Java cannot repeat a registration, so a stall of a busy machine must not lead to an election.
-	w := &clustered{tc: testenv.QiaoCluster(t, "--retry-after", "200ms", "--retry-max", "1s", "--cluster-election-timeout", "3s")}
+	w := &clustered{tc: testenv.QiaoCluster(t, append([]string{"--retry-after", "200ms", "--retry-max", "1s"}, testenv.SteadyLeader...)...)}
 	_, others := w.tc.Leader()
 	var url string
 	url, w.books = database(t, testenv.MariaDB(t))

@@ -271,16 +271,23 @@ func TestManyChannels(t *testing.T) {
 	running.Wait()
 }
 
+// onAPipe connects to a carrier without the network, so that a fake clock works, and sends the client's first bytes. The channel
+// delivers the result of Serve.
+func onAPipe(t *testing.T, o Options, first string) (*bare, <-chan error) {
+	t.Helper()
+	ours, theirs := net.Pipe()
+	ended := make(chan error, 1)
+	go func() { ended <- NewCarrier(theirs, o).Serve() }()
+	_, err := io.WriteString(ours, first)
+	require.NoError(t, err)
+	return &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}, ended
+}
+
 // Who is left without a channel is told, whether the connection has begun or not, and so is whose channel is silent.
 func TestIdle(t *testing.T) {
 	for _, said := range []string{"", http2.ClientPreface} {
 		synctest.Test(t, func(t *testing.T) {
-			ours, theirs := net.Pipe()
-			ended := make(chan error, 1)
-			go func() { ended <- NewCarrier(theirs, Options{Idle: time.Minute}).Serve() }()
-			_, err := io.WriteString(ours, said)
-			require.NoError(t, err)
-			b := &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}
+			b, ended := onAPipe(t, Options{Idle: time.Minute}, said)
 			require.Equal(t, http2.ErrCodeNo, b.next().(*http2.GoAwayFrame).ErrCode)
 			require.NoError(t, b.Close())
 			require.NoError(t, <-ended)
@@ -332,14 +339,9 @@ func TestBrokenConnections(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { // the carrier has only a second for its last words
-				ours, theirs := net.Pipe()
-				ended := make(chan error, 1)
-				go func() { ended <- NewCarrier(theirs, Options{}).Serve() }()
-				_, err := io.WriteString(ours, http2.ClientPreface)
-				require.NoError(t, err)
-				b := &bare{Conn: ours, Framer: http2.NewFramer(ours, ours), t: t}
+				b, ended := onAPipe(t, Options{}, http2.ClientPreface)
 				require.NoError(t, b.WriteSettings())
-				_, err = b.Write(unhex(t, test.bytes))
+				_, err := b.Write(unhex(t, test.bytes))
 				require.NoError(t, err)
 				require.Equal(t, test.want, b.next().(*http2.GoAwayFrame).ErrCode.String())
 				require.NoError(t, b.Close())
