@@ -41,7 +41,7 @@ ifneq (,$(findstring mysql,$(DEMO))) # all databases: the whole program
 	@script/aloud -trimpath -o bin/qiao ./cmd/qiao
 	bin/qiao demo $(DEMO)
 else
-	@script/aloud -trimpath -o bin/qiao-demo ./internal/demo
+	@script/aloud -trimpath -tags qiao_no_mysql_parser -o bin/qiao-demo ./internal/demo
 	bin/qiao-demo $(DEMO)
 endif
 

@@ -35,9 +35,8 @@ const cleanupWait = 5 * time.Second
 type Config struct {
 	// Dialect is the SQL that the database speaks. Required.
 	Dialect schema.Dialect
-	// MySQL is the parser of MySQL's statements. It is there by itself in a program that
-	// imports package datasource, or datasource/sqlparse/tidb: a program for other
-	// databases does without its size.
+	// MySQL is the parser of MySQL's statements. The default is that of package
+	// datasource/sqlparse/tidb.
 	MySQL sqlparse.Parser
 	// Coordinator registers the database and its branches. Required.
 	Coordinator rm.Coordinator
@@ -97,7 +96,7 @@ func (c Config) withDefaults() (Config, error) {
 	case c.ResourceID == "" && c.Dialect == schema.PostgreSQL:
 		return c, errors.New("datasource: a ResourceID is required, in Java's form jdbc:postgresql://host:port/database")
 	case c.MySQL == nil && c.Dialect == schema.MySQL:
-		return c, errors.New("datasource: this program lacks the parser of MySQL's statements: add import _ \"github.com/qiao-tx/qiao/datasource/sqlparse/tidb\"")
+		return c, errors.New("datasource: this program lacks the parser of MySQL's statements: build it without the tag qiao_no_mysql_parser")
 	case c.JavaPackage != "" && c.JavaPackage != undo.ApachePackage && c.JavaPackage != undo.IOPackage:
 		return c, fmt.Errorf("datasource: JavaPackage is %q; set %s, or %s for Java services before 2.1.0", c.JavaPackage, undo.ApachePackage, undo.IOPackage)
 	case c.UndoThreshold < 0:

@@ -102,10 +102,10 @@ func TestDatabasesThatCannotTakePart(t *testing.T) {
 
 	require.ErrorContains(t, openOnly(t, sqliteConnector{"unused.db"}, at.Config{Dialect: schema.MySQL, Coordinator: tc}), "ResourceID")
 	parser := sqlparse.MySQL
-	sqlparse.MySQL = nil // as in a program that does not have package tidb
+	sqlparse.MySQL = nil // as in a program that was built without the parser
 	err = openOnly(t, sqliteConnector{"unused.db"}, at.Config{Dialect: schema.MySQL, Coordinator: tc, ResourceID: "x"})
 	sqlparse.MySQL = parser
-	require.ErrorContains(t, err, `add import _ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"`)
+	require.ErrorContains(t, err, "build it without the tag qiao_no_mysql_parser")
 	require.ErrorContains(t, openOnly(t, sqliteConnector{"unused.db"}, at.Config{Coordinator: tc}), "dialect")
 	require.ErrorContains(t, openOnly(t, sqliteConnector{"unused.db"}, at.Config{Dialect: schema.MySQL}), "coordinator")
 	assert.Empty(t, tc.resources)

@@ -19,7 +19,6 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	_ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb" // the parser of MySQL
 	"github.com/qiao-tx/qiao/internal/leaks"
 	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"

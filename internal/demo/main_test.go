@@ -2,7 +2,9 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -19,4 +21,16 @@ func TestMain(m *testing.M) {
 
 func TestDemo(t *testing.T) {
 	require.NoError(t, run(t.Context(), []string{"-orders", "100", "-concurrency", "4"}))
+}
+
+// A program that imports datasource/at and not datasource, as this one does, can open MySQL. Only the tag of make demo leaves the parser out.
+func TestTheParserOfMySQLIsLinkedUnlessLeftOut(t *testing.T) {
+	const parser = "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
+	linked := func(tags string) []string {
+		list, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-tags", tags, ".").Output()
+		require.NoError(t, err)
+		return strings.Fields(string(list))
+	}
+	require.Contains(t, linked(""), parser)
+	require.NotContains(t, linked("qiao_no_mysql_parser"), parser)
 }

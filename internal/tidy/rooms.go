@@ -131,7 +131,7 @@ func Rooms() []Room {
 			[]string{"datasource/schema", "datasource/sqlparse", "datasource/image"}},
 		{"datasource/wrap", false, "shared by the wrappers around a driver: calls, rows, errors", []string{"protocol/xid"}},
 		{"datasource/at", false, "AT: the driver.Conn wrapper and its rm.Resource",
-			[]string{"rm", "datasource/undo", "datasource/meta", "datasource/wrap", "protocol/compress", "script/client/at/db", "script/ddl"}},
+			[]string{"rm", "datasource/undo", "datasource/meta", "datasource/sqlparse/tidb", "datasource/wrap", "protocol/compress", "script/client/at/db", "script/ddl"}},
 		{"datasource/xa", false, "XA: the driver.Conn wrapper, the database's two-phase commit and its rm.Resource",
 			[]string{"rm", "datasource/sqlparse", "datasource/wrap"}},
 		{"datasource", false, "Open, Wrap and Register around a database/sql driver", []string{"datasource/at", "datasource/xa", "datasource/sqlparse/tidb", "rm"}},
