@@ -15,33 +15,54 @@ import (
 	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
-// firstOnly passes on the first statement of each text, as some proxies do.
-type firstOnly struct{ *net.TCPConn }
+// proxied is a connection through a proxy that does not pass on a text of several statements. It calls instead with the packet
+// of the first statement.
+type proxied struct {
+	*net.TCPConn
+	instead func(server net.Conn, first []byte) error
+}
 
-func (c firstOnly) Write(packet []byte) (int, error) {
+func (c proxied) Write(packet []byte) (int, error) {
 	const sequence, command, query = 3, 4, 3 // the places of two bytes, and COM_QUERY
 	first, _, several := bytes.Cut(packet, []byte(";"))
 	if !several || packet[sequence] != 0 || packet[command] != query {
 		return c.TCPConn.Write(packet)
 	}
 	first = slices.Clone(first)
-	first[0], first[1], first[2] = byte(len(first)-command), 0, 0
-	_, err := c.TCPConn.Write(first)
-	return len(packet), err
+	size := len(first) - command
+	first[0], first[1], first[2] = byte(size), byte(size>>8), byte(size>>16)
+	return len(packet), c.instead(c.TCPConn, first)
 }
 
-func TestProxiesThatDropStatementsAreRefused(t *testing.T) {
-	cfg, err := mysql.ParseDSN(testenv.MariaDB(t))
-	require.NoError(t, err)
-	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
-		c, err := new(net.Dialer).DialContext(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return firstOnly{c.(*net.TCPConn)}, nil
+// Behind such a proxy AT sends one statement at a time, without a setting: its images are complete and its COMMIT arrives.
+func TestProxiesThatTakeOneStatementAtATime(t *testing.T) {
+	for name, instead := range map[string]func(net.Conn, []byte) error{
+		"it drops the rest":        func(server net.Conn, first []byte) error { _, err := server.Write(first); return err },
+		"it closes the connection": func(server net.Conn, _ []byte) error { return server.Close() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg, err := mysql.ParseDSN(testenv.MariaDB(t))
+			require.NoError(t, err)
+			plain, err := mysql.NewConnector(cfg)
+			require.NoError(t, err)
+			cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+				c, err := new(net.Dialer).DialContext(ctx, network, address)
+				if err != nil {
+					return nil, err
+				}
+				return proxied{c.(*net.TCPConn), instead}, nil
+			}
+			inner, err := at.NewMySQL(cfg)
+			require.NoError(t, err)
+			e := open(t, schema.MySQL, inner, plain, settings{}, []string{"CREATE TABLE stock (id INT PRIMARY KEY, n INT)", "INSERT INTO stock VALUES (1, 5)"})
+
+			ctx, x := e.global()
+			e.exec(ctx, "UPDATE stock SET n = 4 WHERE id = 1")
+			require.Equal(t, []string{"stock:1"}, e.tc.lockKeys(x))
+			require.Equal(t, "4\n", e.dump("SELECT n FROM stock"))
+			e.tc.rollback(x)
+			require.Equal(t, "5\n", e.dump("SELECT n FROM stock"))
+			e.clean("stock")
+		})
 	}
-	inner, err := at.NewMySQL(cfg)
-	require.NoError(t, err)
-	_, err = at.Open(t.Context(), inner, at.Config{Dialect: schema.MySQL, Coordinator: newCoordinator(t), ResourceID: t.Name()})
-	require.ErrorContains(t, err, "put multiStatements=false into the data source name")
 }

@@ -39,9 +39,8 @@ type Resource struct {
 	databaseID string
 	// database is MySQL's current database.
 	database string
-	// galera: the database is a node of a Galera cluster. Such a node may undo a local transaction between two statements of one text, tell
-	// nobody, and carry out the rest: so each goes by itself.
-	galera bool
+	// oneByOne: AT's own statements are not sent together.
+	oneByOne bool
 	// foldsNames: names of MySQL's databases and tables that differ in letter case alone are one.
 	foldsNames bool
 	// mariaDB: the server keeps schemas in files.
@@ -170,7 +169,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 		return nil, err
 	}
 	own := &conn{inner: inner, res: c.res, postgres: ofPgx(inner), reuses: c.res.cfg.Dialect == schema.SQLite}
-	if !c.res.galera {
+	if !c.res.oneByOne {
 		own.pipe = pipeOf(inner)
 	}
 	return wrap.ConnAlike(own, inner), nil
@@ -234,6 +233,11 @@ func (r *Resource) withoutUndoTable(err error) error {
 
 // identify looks whether the database can take part, and what its name is.
 func (r *Resource) identify(ctx context.Context) error {
+	if r.cfg.Dialect == schema.MySQL {
+		if err := r.chooseSending(ctx); err != nil {
+			return err
+		}
+	}
 	s, done, err := borrow(ctx, r.pool)
 	if err != nil {
 		return fmt.Errorf("connect to the database: %w", err)
@@ -246,16 +250,8 @@ func (r *Resource) identify(ctx context.Context) error {
 	case schema.PostgreSQL:
 		err = r.identifyPostgres(ctx, s)
 	default:
-		if on, err := s.Query(ctx, "SELECT @@wsrep_on"); err == nil && len(on) > 0 { // others do not know it
-			r.galera = text(on[0][0]) == "1"
-		}
 		r.awaitOthers(ctx, s)
-		if !r.galera {
-			err = s.conn.Raw(func(inner any) error { return takesTwo(ctx, inner) })
-		}
-		if err == nil {
-			err = r.identifyDatabase(ctx, s)
-		}
+		err = r.identifyDatabase(ctx, s)
 	}
 	if err != nil {
 		return err

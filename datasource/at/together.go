@@ -181,19 +181,39 @@ func (c scriptConn) commit(ctx context.Context, query string, args []any) (sent 
 	return true, nil, err
 }
 
-// takesTwo sees to it that a proxy before the server passes on both statements of a text. One that
-// runs the first only would keep the images empty, or lose a COMMIT.
+// chooseSending finds out whether AT may send its statements to MySQL together. Sending them one by one is always safe.
+func (r *Resource) chooseSending(ctx context.Context) error {
+	s, done, err := borrow(ctx, r.pool)
+	if err != nil {
+		return fmt.Errorf("connect to the database: %w", err)
+	}
+	defer done()
+	// A node of a Galera cluster may undo a local transaction between two statements of one text, tell nobody, and carry out the rest.
+	// Other servers do not know the variable.
+	if on, err := s.Query(ctx, "SELECT @@wsrep_on"); err == nil && len(on) > 0 && text(on[0][0]) == "1" {
+		r.oneByOne = true
+	} else if err := s.conn.Raw(func(inner any) error { return takesTwo(ctx, inner) }); err != nil {
+		r.oneByOne = true
+		s.drop() // it may be inside the transaction that the first statement began
+		r.cfg.Log.Warn("a query of two statements failed, as it does behind some proxies; AT sends its statements one at a time",
+			"resource", r.cfg.ResourceID, "err", err)
+	}
+	return nil
+}
+
+// takesTwo fails unless both statements of a text are run. A proxy that passes on the first only
+// would keep the images empty, or lose a COMMIT.
 func takesTwo(ctx context.Context, inner any) error {
 	c, ok := inner.(pipe)
 	if !ok {
 		return nil
 	}
 	rows, _, err := c.begin(ctx, "SELECT 1", nil)
-	if err == nil && len(rows) == 0 {
-		err = errors.New("only the first was run")
-	}
 	if err != nil {
-		return fmt.Errorf("send two statements in one text: %w; if there is a proxy before the database, put multiStatements=false into the data source name", err)
+		return err
+	}
+	if len(rows) == 0 {
+		return errors.New("only the first statement was run")
 	}
 	return c.execute(ctx, "ROLLBACK")
 }
