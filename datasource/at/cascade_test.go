@@ -125,6 +125,23 @@ func TestRowsThatReferToNewOnesAreKept(t *testing.T) {
 	})
 }
 
+// A foreign key may refer to a column that the database computes, and that no undo record has.
+func TestRowsThatReferToAComputedColumnOfNewOnes(t *testing.T) {
+	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
+		"CREATE TABLE parent (id INTEGER NOT NULL PRIMARY KEY, n INTEGER, code INTEGER GENERATED ALWAYS AS (n * 2) STORED UNIQUE)",
+		"CREATE TABLE child (id INTEGER NOT NULL PRIMARY KEY, code INTEGER, FOREIGN KEY (code) REFERENCES parent (code) ON DELETE CASCADE)",
+	}, func(t *testing.T, e *env) {
+		ctx, x := e.global()
+		e.exec(ctx, "INSERT INTO parent (id, n) VALUES (1, 4)")
+		e.run("INSERT INTO child VALUES (7, 8)")
+		_, err := e.connector.Resource().Rollback(t.Context(), e.tc.branchesOf(x)[0])
+		require.ErrorContains(t, err, "1 rows of table child refer to its rows")
+		e.run("DELETE FROM child")
+		e.tc.rollback(x)
+		assert.Empty(t, e.dump("SELECT * FROM parent"))
+	})
+}
+
 // On PostgreSQL, other tables may choose the rows that are deleted.
 func TestForeignKeysOfRowsChosenByAnotherTable(t *testing.T) {
 	e := onPostgres(t, settings{}, family...)

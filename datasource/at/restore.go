@@ -274,7 +274,7 @@ func (w restoring) some(ctx context.Context, rows []image.Row) (left []image.Row
 	if err != nil || statement.SQL == "" {
 		return nil, nil, err
 	}
-	err = w.r.db.attempt(ctx, w.s, statement.SQL, statement.Args)
+	err = w.guardUnseen(ctx, len(rows), func() error { return w.r.db.attempt(ctx, w.s, statement.SQL, statement.Args) })
 	if wrap.MySQLNumber(err) == mysqlTruncated && hasInvalid(w.table, rows) {
 		err = w.invalid(ctx, statement)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/protocol"
 )
 
 // as opens the database as a new user who has the rights that the grants give to USER.
@@ -204,6 +205,55 @@ func TestRowLevelSecurity(t *testing.T) {
 	}
 	limited.tc.rollback(x)
 	assert.Equal(t, before, e.dump("SELECT * FROM bill ORDER BY id"))
+}
+
+// An INSERT is rolled back although the user cannot read a table that refers to its table, but not while rows there refer to the new ones.
+func TestRowsThatReferUnseenAreKept(t *testing.T) {
+	const columns = " (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE "
+	for name, c := range map[string]struct {
+		child string
+		ddl   []string
+	}{
+		"a policy that needs a setting": {"child", []string{
+			"CREATE TABLE child" + columns + "CASCADE)", "GRANT ALL ON child TO PUBLIC", "ALTER TABLE child ENABLE ROW LEVEL SECURITY",
+			"CREATE POLICY own ON child USING (id = current_setting('app.id')::int)"}},
+		"no privilege on the table": {"child", []string{"CREATE TABLE child" + columns + "SET NULL)"}},
+		"no privilege on the schema": {"other.child", []string{
+			"CREATE SCHEMA other", "CREATE TABLE other.child" + columns + "CASCADE)", "GRANT ALL ON other.child TO PUBLIC"}},
+		"partitions": {"child", []string{
+			"CREATE TABLE child" + columns + "CASCADE) PARTITION BY RANGE (id)", "CREATE TABLE rest PARTITION OF child DEFAULT"}},
+		"a policy of the table itself": {"parent", []string{
+			"ALTER TABLE parent ENABLE ROW LEVEL SECURITY", "CREATE POLICY own ON parent USING (id < 7)"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			e := onPostgres(t, settings{}, append([]string{"CREATE TABLE parent" + columns + "CASCADE)"}, c.ddl...)...)
+			limited := e.as("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+			ctx, x := limited.global()
+			limited.exec(ctx, "INSERT INTO parent VALUES (1, NULL), (2, 1)")
+			e.run("INSERT INTO " + c.child + " VALUES (7, 2)")
+			status, err := limited.connector.Resource().Rollback(t.Context(), limited.tc.branchesOf(x)[0])
+			require.ErrorContains(t, err, "the rollback waits until they are deleted")
+			assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
+			assert.Equal(t, "7|2\n", e.dump("SELECT * FROM "+c.child+" WHERE id = 7"))
+			e.run("DELETE FROM " + c.child + " WHERE id = 7")
+			limited.tc.rollback(x)
+			assert.Empty(t, e.dump("SELECT * FROM parent"))
+		})
+	}
+}
+
+// Without the server's statistics such a rollback cannot tell what it deletes, and waits.
+func TestUnseenRowsWithoutStatistics(t *testing.T) {
+	e := onPostgres(t, settings{}, "CREATE TABLE parent (id INT PRIMARY KEY)",
+		"CREATE TABLE child (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE CASCADE)")
+	e.run("ALTER DATABASE " + strings.TrimSpace(e.dump("SELECT quote_ident(current_database())")) + " SET track_counts = off")
+	limited := e.as("GRANT ALL ON parent, undo_log TO USER", "GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO USER")
+	ctx, x := limited.global()
+	limited.exec(ctx, "INSERT INTO parent VALUES (1)")
+	e.run("INSERT INTO child VALUES (7, 1)")
+	_, err := limited.connector.Resource().Rollback(t.Context(), limited.tc.branchesOf(x)[0])
+	require.ErrorContains(t, err, "track_counts")
+	assert.Equal(t, "7|1\n", e.dump("SELECT * FROM child"))
 }
 
 // MariaDB's catalogue does not show the rules of a foreign key to a user who has rights on single tables.

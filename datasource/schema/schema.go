@@ -142,6 +142,8 @@ type Reference struct {
 	OnDelete, OnUpdate Action
 	// Policies: row-level security may hide rows that refer.
 	Policies bool
+	// Unreadable: the user lacks the privilege to read the table, on PostgreSQL.
+	Unreadable bool
 }
 
 // Action is what a foreign key does to the rows that refer to a changed row.
