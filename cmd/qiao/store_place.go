@@ -211,6 +211,13 @@ func (p *storePlace) openSource(ctx context.Context, log io.Writer) (storage.Mov
 	if p.embedded() && !replica.Exists(p.cfg.Data) {
 		return nil, fmt.Errorf("there is no store in the directory %s; name the data directory of a server", p.cfg.Data)
 	}
+	if p.embedded() && p.cfg.Cluster.Nodes == "" {
+		if old, err := replica.OpenUnconverted(ctx, p.cfg.Data); err != nil {
+			return nil, err
+		} else if old != nil {
+			return old, nil
+		}
+	}
 	p.cfg.DB.Existing = true
 	return p.open(ctx, log)
 }

@@ -45,6 +45,31 @@ func TestStoresOpenWhole(t *testing.T) {
 	}
 }
 
+// A copy has everything of a server's directory, and leaves that to the release which wrote it.
+func TestACopyDoesNotConvertItsSource(t *testing.T) {
+	t.Parallel()
+	const format = "testdata/format1"
+	program, from, to := testenv.QiaoProgram(t), directory(t, format, "one"), t.TempDir()
+	files := func() map[string]time.Time {
+		changed := map[string]time.Time{}
+		require.NoError(t, filepath.Walk(from, func(path string, info os.FileInfo, err error) error {
+			if err == nil {
+				changed[path] = info.ModTime()
+			}
+			return err
+		}))
+		return changed
+	}
+	before := files()
+	require.NoError(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+from, "--dry-run"))
+	require.NoError(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+from, "--to", "dir:"+to))
+	require.Equal(t, before, files())
+	check(t, openLog(t, to), format, "one")
+
+	node := filepath.Join(directory(t, format, "cluster"), "a")
+	require.ErrorContains(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+node, "--dry-run"), "a cluster is named by the configuration file")
+}
+
 // A cluster that stopped begins again with this version, and what its nodes know can be
 // copied out of it.
 func TestClustersOpenWhole(t *testing.T) {

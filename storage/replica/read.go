@@ -174,3 +174,29 @@ func latestOf(batches []*storage.Batch, t time.Time) time.Time {
 	}
 	return t
 }
+
+// Unconverted is the store in the directory of a single server of format 1, in memory. Unlike Open, it leaves the directory as it is, so
+// that the earlier release still opens it. No server starts on the directory until Close.
+type Unconverted struct {
+	*memory.Store
+	lock *directory
+}
+
+// OpenUnconverted reads such a directory. For any other, it returns nil and no error.
+func OpenUnconverted(ctx context.Context, dir string) (*Unconverted, error) {
+	if format, err := os.ReadFile(filepath.Join(dir, formatFile)); err != nil || string(format) != format1.Text {
+		return nil, nil // Open says what is wrong with it, if anything
+	}
+	lock, err := lockForReading(dir)
+	if err != nil {
+		return nil, err
+	}
+	found, err := readFormat1(ctx, dir, nil)
+	if err != nil || found.Identity.Node != "" { // what a node of a cluster has by itself may be too little, or not committed
+		return nil, errors.Join(err, lock.close())
+	}
+	return &Unconverted{found.State, lock}, nil
+}
+
+// Close implements storage.Store.
+func (u *Unconverted) Close() error { return errors.Join(u.Store.Close(), u.lock.close()) }
