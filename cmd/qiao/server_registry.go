@@ -106,7 +106,7 @@ func openRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, err
 	}
 	r := &admitted{
 		current: opened, password: password,
-		now:  func() (string, error) { return passwordIn(of.passwordFile) },
+		now:  passwordNow(of.passwordFile, password),
 		open: func(password string) (daemon.Registry, error) { return of.open(password, secure) },
 	}
 	encrypt := "set " + prefix + ".tls"

@@ -16,7 +16,7 @@ const passwordCheck = 5 * time.Second
 // admitted is a registry that is opened again when it does not list the server any more and the password file has changed.
 type admitted struct {
 	open func(password string) (daemon.Registry, error)
-	now  func() (password string, err error)
+	now  func() (password string) // nil if it cannot change
 
 	mu       sync.Mutex
 	current  daemon.Registry
@@ -91,10 +91,13 @@ func (a *admitted) announce(ctx context.Context, address string, state func(erro
 
 // renew opens the registry with another password, if there is one.
 func (a *admitted) renew() bool {
-	password, err := a.now()
+	if a.now == nil {
+		return false
+	}
+	password := a.now()
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if err != nil || password == a.password || a.closed {
+	if password == a.password || a.closed {
 		return false
 	}
 	next, err := a.open(password)

@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
@@ -62,7 +63,7 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	place := protocol.HideCredentials(db.URL) // some Java drivers take them there
 	store, err := sqldb.Open(ctx, sqldb.Config{
-		Type: kind, DSN: dsn, PasswordNow: passwordNow("store.db.password-file", db.PasswordFile), CreateTables: db.CreateTables, Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease,
+		Type: kind, DSN: dsn, PasswordNow: passwordNow(db.PasswordFile, password), CreateTables: db.CreateTables, Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease,
 		Logger: logger,
 	})
 	if err != nil {
@@ -87,12 +88,20 @@ func readPassword(setting, file string) (string, error) {
 	return strings.TrimRight(string(password), "\r\n"), nil
 }
 
-// passwordNow reads the file again for each connection, as the password may change while the server runs. It is nil without a file.
-func passwordNow(setting, file string) func() (string, error) {
-	if file == "" {
+// passwordNow returns a function that reads the file again, as the password may change while the server runs. While the file is missing
+// or empty, the last password holds. It is nil without a file, and for one that can be read only once, such as a pipe.
+func passwordNow(file, first string) func() string {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
 		return nil
 	}
-	return func() (string, error) { return readPassword(setting, file) }
+	var last atomic.Value
+	last.Store(first)
+	return func() string {
+		if password, err := passwordIn(file); err == nil {
+			last.Store(password)
+		}
+		return last.Load().(string)
+	}
 }
 
 func openRedisStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
@@ -121,7 +130,7 @@ func openRedisStore(ctx context.Context, cfg *config.Config, address string, log
 		Mode: mode, Address: net.JoinHostPort(r.Host, strconv.Itoa(r.Port)),
 		MasterName: r.MasterName, Sentinels: config.Hosts(r.SentinelHosts), SentinelUser: r.SentinelUser, SentinelPassword: sentinelPassword,
 		Nodes: config.Hosts(r.ClusterNodes), HashTag: r.HashTag, User: r.User, Password: password, Database: r.Database,
-		PasswordNow: passwordNow("store.redis.password-file", r.PasswordFile),
+		PasswordNow: passwordNow(r.PasswordFile, password),
 		Connections: r.Connections, WaitReplicas: r.WaitReplicas, WaitTimeout: r.WaitTimeout,
 		Node: address, Lease: r.NodeLease, Logger: logger,
 	})

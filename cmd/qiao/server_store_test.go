@@ -1,11 +1,15 @@
 package main
 
 import (
+	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/server/config"
 )
 
@@ -19,4 +23,32 @@ func TestTheEmbeddedStoreReadsAtOnce(t *testing.T) {
 	defer opened.Store.Close()
 	require.True(t, opened.Store.ReadsAtOnce())
 	require.True(t, opened.Sole)
+}
+
+// A password may come from a pipe, as with --store-redis-password-file <(vault read …).
+func TestAPasswordThatCanBeReadOnlyOnce(t *testing.T) {
+	t.Parallel()
+	server := testenv.Redis(t)
+	server.Do(t, "ACL SETUSER qiao on >secret ~* &* +@all")
+	server.Do(t, "ACL SETUSER default -@all") // as whom a connection without a password would work
+	pipe, writer, err := os.Pipe()
+	require.NoError(t, err)
+	defer pipe.Close()
+	_, err = writer.WriteString("secret\n")
+	require.NoError(t, err)
+	require.NoError(t, writer.Close())
+	_, err = storeCommand(t, "copy", "--dry-run", "--from", "redis://"+server.Addr(), "--from-user", "qiao", "--from-password-file", fmt.Sprint("/dev/fd/", pipe.Fd()))
+	require.NoError(t, err)
+}
+
+func TestTheLastPasswordHoldsWhileItsFileIsReplaced(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "password")
+	require.NoError(t, os.WriteFile(file, nil, 0o600))
+	now := passwordNow(file, "first")
+	require.Equal(t, "first", now())
+	require.NoError(t, os.WriteFile(file, []byte("second\n"), 0o600))
+	require.Equal(t, "second", now())
+	require.NoError(t, os.Remove(file))
+	require.Equal(t, "second", now())
 }

@@ -42,7 +42,7 @@ func TestEachConnectionAsksForThePassword(t *testing.T) {
 		server.Do(t, "ACL SETUSER qiao on resetpass >"+to+" ~* &* +@all")
 	}
 	set("first")
-	s := open(t, Config{Address: server.Addr(), User: "qiao", PasswordNow: func() (string, error) { return password.Load().(string), nil }})
+	s := open(t, Config{Address: server.Addr(), User: "qiao", PasswordNow: func() string { return password.Load().(string) }})
 	begin(t, s, 100, "t:1")
 	set("second")
 	server.Do(t, "CLIENT KILL TYPE normal")

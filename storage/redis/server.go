@@ -74,8 +74,7 @@ func (s *server) options(address string) *goredis.Options {
 	}
 	if s.cfg.PasswordNow != nil {
 		o.CredentialsProviderContext = func(context.Context) (string, string, error) {
-			password, err := s.cfg.PasswordNow()
-			return s.cfg.User, password, err
+			return s.cfg.User, s.cfg.PasswordNow(), nil
 		}
 	}
 	return o

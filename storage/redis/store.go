@@ -42,7 +42,7 @@ type Config struct {
 	User, Password string
 	Database       int
 	// PasswordNow, when not nil, tells the password for each new connection, in place of Password.
-	PasswordNow func() (string, error)
+	PasswordNow func() string
 	// Connections is how many write Batches at once; more are for reading. Default 4.
 	Connections int
 	// WaitReplicas is how many replicas must have a Batch before it counts as durable;

@@ -24,7 +24,7 @@ type dialect struct {
 	name string
 	// open prepares a pool for SQL transactions that take up to timeout; a statement
 	// waits for a lock for a fifth of that.
-	open func(dsn string, timeout time.Duration, passwordNow func() (string, error)) (*sql.DB, error)
+	open func(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error)
 	ddl  string
 	// literal appends a text as an expression.
 	literal func(dst *strings.Builder, text string)
@@ -234,7 +234,7 @@ var postgresqlDialect = &dialect{
 }
 
 // openMySQL prepares a pool for a DSN of go-sql-driver/mysql.
-func openMySQL(dsn string, timeout time.Duration, passwordNow func() (string, error)) (*sql.DB, error) {
+func openMySQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
 	cfg, err := mysql.ParseDSN(dsn)
 	if err != nil {
 		return nil, err
@@ -252,9 +252,9 @@ func openMySQL(dsn string, timeout time.Duration, passwordNow func() (string, er
 	setDefault(&cfg.ReadTimeout, timeout)
 	setDefault(&cfg.WriteTimeout, timeout)
 	if passwordNow != nil {
-		_ = cfg.Apply(mysql.BeforeConnect(func(_ context.Context, c *mysql.Config) (err error) { // never fails
-			c.Passwd, err = passwordNow()
-			return err
+		_ = cfg.Apply(mysql.BeforeConnect(func(_ context.Context, c *mysql.Config) error { // never fails
+			c.Passwd = passwordNow()
+			return nil
 		}))
 	}
 	connector, err := mysql.NewConnector(cfg)
@@ -321,7 +321,7 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 // openPostgreSQL prepares a pool for a URL or a DSN of libpq.
-func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() (string, error)) (*sql.DB, error) {
+func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() string) (*sql.DB, error) {
 	cfg, err := pgx.ParseConfig(dsn)
 	if err != nil {
 		return nil, err
@@ -336,11 +336,11 @@ func openPostgreSQL(dsn string, timeout time.Duration, passwordNow func() (strin
 	cfg.RuntimeParams["enable_seqscan"] = "off"
 	cfg.RuntimeParams["lock_timeout"] = fmt.Sprint((timeout / 5).Milliseconds())
 	cfg.RuntimeParams["idle_in_transaction_session_timeout"] = fmt.Sprint(2 * timeout.Milliseconds())
-	setPassword := func(_ context.Context, c *pgx.ConnConfig) (err error) {
+	setPassword := func(_ context.Context, c *pgx.ConnConfig) error {
 		if passwordNow != nil {
-			c.Password, err = passwordNow()
+			c.Password = passwordNow()
 		}
-		return err
+		return nil
 	}
 	return stdlib.OpenDB(*cfg, stdlib.OptionAfterConnect(setAfterwards(cfg)), stdlib.OptionBeforeConnect(setPassword)), nil
 }

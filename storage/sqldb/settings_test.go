@@ -2,7 +2,6 @@ package sqldb
 
 import (
 	"database/sql"
-	"errors"
 	"fmt"
 	"net/url"
 	"testing"
@@ -167,7 +166,7 @@ func TestEachTableNeedsAPrimaryKey(t *testing.T) {
 // The password may change while a server runs.
 func TestEachConnectionAsksForThePassword(t *testing.T) {
 	onEach(t, func(t *testing.T, cfg Config) {
-		password, gone := "", errors.New("the file is gone")
+		password, asked := "", 0
 		if cfg.Type == "postgresql" {
 			parsed, err := pgx.ParseConfig(cfg.DSN)
 			require.NoError(t, err)
@@ -177,11 +176,13 @@ func TestEachConnectionAsksForThePassword(t *testing.T) {
 			require.NoError(t, err)
 			password = parsed.Passwd
 		}
-		db, err := dialects[cfg.Type].open(cfg.DSN, time.Minute, func() (string, error) { return password, gone })
+		db, err := dialects[cfg.Type].open(cfg.DSN, time.Minute, func() string { asked++; return password })
 		require.NoError(t, err)
 		defer db.Close()
-		require.ErrorIs(t, db.PingContext(t.Context()), gone)
-		gone = nil
-		require.NoError(t, db.PingContext(t.Context()))
+		db.SetMaxIdleConns(0)
+		for connections := 1; connections <= 2; connections++ {
+			require.NoError(t, db.PingContext(t.Context()))
+			require.Equal(t, connections, asked)
+		}
 	})
 }

@@ -33,7 +33,7 @@ type Config struct {
 	// Timeout bounds one SQL transaction. Default 10 s.
 	Timeout time.Duration
 	// PasswordNow, when not nil, tells the password for each new connection, in place of the DSN's.
-	PasswordNow func() (string, error)
+	PasswordNow func() string
 	// Address is host:port, where clients and the other nodes reach this one.
 	Address string
 	// Lease is how long a node that is not heard of keeps its worker id and its
