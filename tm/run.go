@@ -152,7 +152,7 @@ type watched struct {
 
 // Value implements context.Context.
 func (w *watched) Value(key any) any {
-	if key == xid.Key {
+	if key == xid.ContextKey {
 		w.asked.Store(true)
 	}
 	return w.Context.Value(key)
@@ -187,7 +187,7 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	undone := t.rollback(ctx)
 	var conflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
 	if errors.As(err, &conflict) && conflict.HeldBy(t.XID()) {
-		err = errors.New(err.Error() + "; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call")
+		err = notAgain(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call", err))
 	}
 	switch {
 	case errors.As(undone, new(*Outcome)):

@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/leaks"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -150,6 +151,17 @@ func TestAConflictIsToldOnlyIfAllIsRolledBack(t *testing.T) {
 			assert.ErrorContains(t, err, own.Error())
 		}
 	}
+}
+
+// A conflict with the transaction itself is no reason to run it again. The function's other errors can still be told.
+func TestAConflictWithItself(t *testing.T) {
+	err := tm.New(newRecorder()).Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+		return fmt.Errorf("%w: %w", errBusiness, &rm.LockConflict{Holder: xid.FromContext(ctx)})
+	})
+	assert.ErrorContains(t, err, "this is the transaction itself")
+	assert.NotErrorIs(t, err, tm.ErrLockConflict)
+	assert.ErrorIs(t, err, errBusiness)
+	assert.ErrorAs(t, err, new(*rm.LockConflict))
 }
 
 func TestRunDoesNotCallTheFunctionWhenBeginFails(t *testing.T) {

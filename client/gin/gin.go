@@ -38,7 +38,7 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 		}
 		if ctx != c.Request.Context() {
 			c.Request = c.Request.WithContext(ctx)
-			c.Set(xid.Key, ctx.Value(xid.Key)) // for handlers that pass c on as their context
+			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // for handlers that pass c on as their context
 		}
 		c.Next()
 	}

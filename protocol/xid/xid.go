@@ -80,17 +80,20 @@ func ID(x string) (id int64) {
 	return int64(n)
 }
 
-// carried is what a context holds under Key: a branch type belongs to its transaction. Values of other types
-// there are not ours. The key is a plain string because a *gin.Context finds no others that were set in it.
-// settles is the transaction of Settling.
+// ContextKey is for frameworks that copy a context's transaction into a context of their own; programs use NewContext and
+// FromContext. It is a plain string because a *gin.Context finds no other keys that were set in it. It is not Key, under
+// which programs store values of their own, and those would hide the transaction.
+const ContextKey = "github.com/qiao-tx/qiao/protocol/xid"
+
+// carried is what a context holds under ContextKey: a branch type belongs to its transaction. settles is the transaction of Settling.
 type carried struct{ xid, branchType, settles string }
 
 func with(ctx context.Context, c carried) context.Context {
-	return context.WithValue(ctx, Key, c) //lint:ignore SA1029 the type of the value tells it from others
+	return context.WithValue(ctx, ContextKey, c) //lint:ignore SA1029 the key is the path of this package
 }
 
 func from(ctx context.Context) carried {
-	c, _ := ctx.Value(Key).(carried)
+	c, _ := ctx.Value(ContextKey).(carried)
 	return c
 }
 

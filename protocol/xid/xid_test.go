@@ -1,6 +1,7 @@
 package xid
 
 import (
+	"context"
 	"math"
 	"strconv"
 	"strings"
@@ -48,4 +49,12 @@ func FuzzParse(f *testing.F) {
 		require.NoError(t, err)
 		require.Equal(t, n, id)
 	})
+}
+
+// A program may keep the XID under Seata's name, for its logger, without leaving the transaction.
+func TestAValueUnderTheNameOfTheHeader(t *testing.T) {
+	const x = "10.0.0.7:8091:42"
+	ctx := context.WithValue(NewContext(t.Context(), x), Key, "for the log") //lint:ignore SA1029 as programs do
+	require.Equal(t, x, FromContext(ctx))
+	require.Equal(t, "for the log", NewContext(ctx, "").Value(Key))
 }
