@@ -88,6 +88,20 @@ const oneStep = `{"Name": "one", "StartState": "A", "Version": "1", "States": {
     "Retry": [{"Exceptions": ["Again"], "MaxAttempts": 2}]},
   "U": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "undo"}}}`
 
+// The release of format 1 stored a definition whose comment is GBK. Its sagas go on, although Define refuses such a file.
+func TestAStoredDefinitionThatIsNotUTF8(t *testing.T) {
+	const text = `{"Name": "old", "Comment": "` + "\xb6\xa9\xb5\xa5" + `", "StartState": "A", "States": {"A": {"Type": "Succeed"}}}`
+	store := sagalog.NewMemory()
+	_, err := store.Define(t.Context(), sagalog.Definition{ID: "1", Name: "old", Tenant: "shop", Content: text, Created: time.Now()})
+	require.NoError(t, err)
+	e := openEngine(t, saga.Config{Logger: quiet(), Store: store, Tenant: "shop"})
+	s, err := e.Start(t.Context(), "old", nil, saga.StartOptions{})
+	require.NoError(t, err)
+	assert.Equal(t, machine.Succeeded, s.Status)
+	_, err = e.Define(t.Context(), []byte(text))
+	assert.ErrorContains(t, err, "not UTF-8")
+}
+
 func define(t *testing.T, e *saga.Engine, texts ...string) {
 	t.Helper()
 	for _, text := range texts {

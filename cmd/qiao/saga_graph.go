@@ -102,7 +102,7 @@ func drawInstance(ctx context.Context, d *sagaDatabase, id string) (picture []by
 	if definition.Type == sagalog.Code {
 		return nil, fmt.Errorf("saga %s of %s is one in code: only state machines have a picture", id, definition.Name)
 	}
-	m, err := statelang.Parse([]byte(definition.Content))
+	m, err := statelang.ParseStored(definition.Content)
 	if err != nil {
 		return nil, err
 	}

@@ -80,6 +80,27 @@ func TestWork(t *testing.T) {
 	require.ErrorContains(t, err, "too many values")
 }
 
+// TestLookupsAreCheap: a lookup for each element of a list is linear work, however large the map or list is in which it looks.
+func TestLookupsAreCheap(t *testing.T) {
+	const n = 5000 // its square is beyond the bound
+	ids, prices := make([]any, n), map[string]any{}
+	for i := range ids {
+		ids[i], prices[fmt.Sprint(i)] = int64(i), int64(i)
+	}
+	eval := func(text string) (any, error) {
+		e, err := expression.Parse(text)
+		require.NoError(t, err)
+		return e.Eval(map[string]any{"ids": ids, "prices": prices})
+	}
+	for _, text := range []string{"[ids].![#root[prices][#this]]", "[ids].![#root.ids.get(#this)]", "[ids].?[#root.prices.containsKey(#this)]", "[ids].?[#this < #root.ids.size]"} {
+		got, err := eval(text)
+		require.NoError(t, err, text)
+		require.Equal(t, ids, got, text)
+	}
+	_, err := eval("[ids].?[#root.ids.contains(0)]")
+	require.ErrorContains(t, err, "too many values")
+}
+
 // FuzzParse: no text may crash the parser or the evaluation.
 func FuzzParse(f *testing.F) {
 	for _, seed := range []string{"$.[a]", "[a] == 1 || [b].size() > 2", "#root?.x ?: {1,'b'}", "[l].?[#this[x] == null].size()",

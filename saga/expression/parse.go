@@ -2,6 +2,7 @@ package expression
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -26,18 +27,53 @@ func constant(v any) node { return func(*scope) (any, error) { return v, nil } }
 func apply(f func(a []any) (any, error), arguments ...node) node {
 	return func(s *scope) (any, error) {
 		values := make([]any, len(arguments))
-		for i, argument := range arguments {
-			v, err := argument(s)
-			if err != nil {
-				return nil, err
-			}
-			values[i] = Plain(v)
-			if err := s.work.spend(1 + size(values[i])); err != nil {
-				return nil, err
-			}
+		if err := s.evaluate(arguments, values); err != nil {
+			return nil, err
 		}
 		return f(values)
 	}
+}
+
+// lookUp is apply for an f that does not go through the list or map which is its first argument, and so is not charged for its size.
+func lookUp(f func(a []any) (any, error), arguments ...node) node {
+	return func(s *scope) (any, error) {
+		in, err := arguments[0](s)
+		if err != nil {
+			return nil, err
+		}
+		values := make([]any, len(arguments))
+		switch in.(type) {
+		case []any, map[string]any:
+			values[0] = in
+		default: // a text is counted out, and other lists and maps are copied
+			err = s.evaluate([]node{constant(in)}, values)
+		}
+		if err == nil {
+			err = s.evaluate(arguments[1:], values[1:])
+		}
+		if err != nil {
+			return nil, err
+		}
+		return f(values)
+	}
+}
+
+// lookups are the methods of lists and maps for which lookUp will do.
+var lookups = []string{"size", "length", "isEmpty", "get", "getOrDefault", "containsKey"}
+
+// evaluate computes the values of arguments, and charges for their sizes.
+func (s *scope) evaluate(arguments []node, values []any) error {
+	for i, argument := range arguments {
+		v, err := argument(s)
+		if err != nil {
+			return err
+		}
+		values[i] = Plain(v)
+		if err := s.work.spend(1 + size(values[i])); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // parser reads tokens into a tree. groovy is the dialect of scripts.
@@ -256,7 +292,7 @@ func (p *parser) postfix(x node) (n node, more bool, err error) {
 // member reads a property, or the arguments of a method. A safe one of null is null.
 func (p *parser) member(x node, name string, safe bool) (node, error) {
 	if !p.accept("(") {
-		return apply(func(a []any) (any, error) {
+		return lookUp(func(a []any) (any, error) {
 			if safe && a[0] == nil {
 				return nil, nil
 			}
@@ -264,7 +300,11 @@ func (p *parser) member(x node, name string, safe bool) (node, error) {
 		}, x), nil
 	}
 	arguments, err := p.list(")")
-	return apply(func(a []any) (any, error) {
+	call := apply
+	if slices.Contains(lookups, name) {
+		call = lookUp
+	}
+	return call(func(a []any) (any, error) {
 		if safe && a[0] == nil {
 			return nil, nil
 		}
@@ -295,13 +335,13 @@ func (p *parser) index(x node) (node, error) {
 	key := p.peek()
 	if !p.groovy && key.kind == name && p.tokens[p.at+1].text == "]" && p.tokens[p.at+1].kind == sign {
 		p.at += 2
-		return apply(at, x, constant(key.text)), nil
+		return lookUp(at, x, constant(key.text)), nil
 	}
 	k, err := p.expression()
 	if err == nil {
 		err = p.want("]")
 	}
-	return apply(at, x, k), err
+	return lookUp(at, x, k), err
 }
 
 func (p *parser) selection(x node, form string) (node, error) {

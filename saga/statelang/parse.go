@@ -41,6 +41,10 @@ func Parse(data []byte) (*Machine, error) {
 	return m, nil
 }
 
+// ParseStored reads a definition from a saga log. The release of format 1 stored files that are not UTF-8, and read each such
+// byte as U+FFFD, as the conversion to runes does.
+func ParseStored(content string) (*Machine, error) { return Parse([]byte(string([]rune(content)))) }
+
 // parser collects problems; what cannot be read becomes a zero value.
 type parser struct {
 	text               []byte

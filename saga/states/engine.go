@@ -119,7 +119,7 @@ func (e *Engine) compiled(d sagalog.Definition, newest bool) (*program, error) {
 	if d.Type == sagalog.Code {
 		return nil, fmt.Errorf("saga: %s is a saga in code: start it with Flow.Start", d.Name)
 	}
-	m, err := statelang.Parse([]byte(d.Content))
+	m, err := statelang.ParseStored(d.Content)
 	if err != nil {
 		return nil, fmt.Errorf("saga: definition %s of %q: %w", d.ID, d.Name, err)
 	}
