@@ -29,7 +29,7 @@ type Action[T any] struct {
 	// Try reserves. Its context carries the global transaction, so that calls to
 	// other services join it, and the branch (see BranchFrom). AT does not protect
 	// what it writes, here or in those services: Cancel gives it back. The context ends
-	// when the branch is to be cancelled while Try still runs. An error
+	// when Try returns, or sooner when the branch is to be cancelled. An error
 	// leaves the branch registered: when the transaction rolls back, Cancel is called
 	// for it as well, since a try may fail half done.
 	Try func(ctx context.Context, arg T) error
