@@ -21,7 +21,6 @@ import (
 	"github.com/qiao-tx/qiao/rm/compensation"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // place is what Java's try adds to its context.
@@ -135,12 +134,12 @@ func testGoDrivesJava(t *testing.T, tc *testenv.Coordinator, java *Peer) {
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, c.Close(context.Background())) }()
 	java.Must(Command{"op": "events"})
-	require.NoError(t, c.TM().Run(t.Context(), tm.Options{Name: "java", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+	require.NoError(t, runInGo(t, c, "java", func(ctx context.Context) error {
 		return inJava(java, xid.FromContext(ctx))
 	}))
 	assert.ElementsMatch(t, []string{"reserve 1099511627776 coat", "book 1099511627776 room", "take 1099511627776 coat"},
 		java.Must(Command{"op": "events"}).Events)
-	require.ErrorIs(t, c.TM().Run(t.Context(), tm.Options{Name: "java", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+	require.ErrorIs(t, runInGo(t, c, "java", func(ctx context.Context) error {
 		require.NoError(t, inJava(java, xid.FromContext(ctx)))
 		return errNoDeal
 	}), errNoDeal)

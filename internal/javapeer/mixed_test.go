@@ -170,7 +170,7 @@ func (m *mixed) testBegunByGo(t *testing.T) {
 	caller := &http.Client{Transport: &qiaohttp.Transport{}}
 	before := accounts(t, m.plain)
 	transfer := func(end error) error {
-		return m.goApp.TM().Run(t.Context(), tm.Options{Name: "go-and-java", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+		return runInGo(t, m.goApp, "go-and-java", func(ctx context.Context) error {
 			if _, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money - 10 WHERE owner = 'ann'"); err != nil {
 				return err
 			}

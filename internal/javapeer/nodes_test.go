@@ -15,13 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/internal/promtext"
 	"github.com/qiao-tx/qiao/internal/testenv"
-	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
-	"github.com/qiao-tx/qiao/tm"
 )
-
-// callerTimeout is the default of coordinator.Config.CallerTimeout.
-const callerTimeout = 25 * time.Second
 
 // A Java service that knows one coordinator alone takes part in transactions that
 // another one decides: its branches, TCC and AT, get the orders of that one at once, in the
@@ -48,23 +43,12 @@ func TestJavaBranchesOfAnotherNode(t *testing.T) {
 
 	buy := func(end error) (branch int64, err error) {
 		java.Must(Command{"op": "events"})
-		var x string
-		var decided time.Time
-		err = shop.TM().Run(t.Context(), tm.Options{Name: "buy", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
-			x = xid.FromContext(ctx)
+		err = runInGo(t, shop, "buy", func(ctx context.Context) error {
+			x := xid.FromContext(ctx)
 			branch = java.Must(Command{"op": "try", "xid": x, "name": "debit"}).Branch
 			java.Must(Command{"op": "sql", "xid": x, "datasource": "db", "statements": transfer})
-			decided = time.Now()
 			return end
 		})
-		// Run returns after the branches have ended, unless they take longer than the coordinator keeps a caller waiting.
-		// No order is repeated meanwhile.
-		if time.Since(decided) >= callerTimeout {
-			require.Eventually(t, func() bool {
-				status, err := shop.TM().Status(t.Context(), x)
-				return err == nil && (status == protocol.StatusCommitted || status == protocol.StatusRollbacked)
-			}, patience, 20*time.Millisecond)
-		}
 		return branch, err
 	}
 	failed := errors.New("no stock")

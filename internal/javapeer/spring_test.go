@@ -25,7 +25,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // banks are a bank in Go and one that is a Spring Boot service with Seata's
@@ -214,7 +213,7 @@ func (b *banks) testBegunBySpring(t *testing.T, via string) {
 // transfer begins a transaction in Go, in which money leaves the Go bank and
 // Spring is asked for the rest.
 func (b *banks) transfer(t *testing.T, path string, arguments url.Values, end error) (answer string, err error) {
-	err = b.app.TM().Run(t.Context(), tm.Options{Name: "go-transfer", Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+	err = runInGo(t, b.app, "go-transfer", func(ctx context.Context) error {
 		mine, err := b.ask(ctx, b.url, moving("bob", -10))
 		if err != nil {
 			return err
