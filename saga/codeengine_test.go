@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -236,4 +237,55 @@ func TestWhyASagaInASagaCannotBeUndone(t *testing.T) {
 	require.NoError(t, e.Register(t.Context(), inner, outer))
 	_, err := outer.Run(t.Context(), e, 0, saga.StartOptions{})
 	assert.ErrorContains(t, err, "wrap could not be undone: no paper")
+}
+
+// doubling is a Store that writes each version twice, as format 1 has it where two branches have asked for it at once.
+type doubling struct{ sagalog.Store }
+
+func (s doubling) Write(ctx context.Context, b *machine.Batch) error {
+	if len(b.Begun) > 0 && b.Begun[0].Type == "Version" {
+		own, again := *b, *b.Begun[0]
+		again.ID += "0"
+		own.Begun, own.Done = append(slices.Clone(b.Begun), &again), append(slices.Clone(b.Done), &again)
+		b = &own
+	}
+	return s.Store.Write(ctx, b)
+}
+
+func TestBranchesAskForOneVersion(t *testing.T) {
+	for name, store := range map[string]sagalog.Store{"logged once": sagalog.NewMemory(), "logged twice": doubling{sagalog.NewMemory()}} {
+		t.Run(name, func(t *testing.T) {
+			open := func(newest int) (*saga.Engine, *saga.Flow[int, []int]) {
+				e := openEngine(t, saga.Config{Store: store, Logger: quiet()})
+				flow := saga.Code("order", "1", func(c *saga.Context, items int) (versions []int, err error) {
+					g := c.Group()
+					for range items {
+						g.Go(func(c *saga.Context) error {
+							version := c.Version("gift", 0, newest)
+							versions = append(versions, version)
+							return nil
+						})
+					}
+					if err = g.Wait(); err == nil {
+						_, err = saga.Await[int](c, "paid", 0)
+					}
+					return versions, err
+				})
+				require.NoError(t, e.Register(t.Context(), flow))
+				return e, flow
+			}
+			e, flow := open(1)
+			s, err := flow.Start(t.Context(), e, 3, saga.StartOptions{})
+			require.NoError(t, err)
+			require.NoError(t, e.Close(t.Context()))
+
+			e, flow = open(2)
+			_, err = e.Recover(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, e.Signal(t.Context(), s.ID, "paid", 1, saga.SignalOptions{}))
+			versions, err := flow.Result(t.Context(), e, s.ID)
+			require.NoError(t, err)
+			assert.Equal(t, []int{1, 1, 1}, versions)
+		})
+	}
 }

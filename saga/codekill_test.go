@@ -93,7 +93,8 @@ func (w *writer) script(depth int) (lines []string) {
 			lines = append(lines, fmt.Sprintf("await w%d", w.awaits))
 		case "version":
 			w.steps++
-			lines = append(lines, fmt.Sprintf("version v%d 0 1", w.steps), fmt.Sprintf("step s%d", w.steps), "end")
+			change := rapid.SampledFrom([]int{0, w.steps}).Draw(w.t, "change") // 0 is asked for in many places
+			lines = append(lines, fmt.Sprintf("version v%d 0 1", change), fmt.Sprintf("step s%d", w.steps), "end")
 		case "fail":
 			return append(lines, "fail at the end")
 		case "group":

@@ -246,3 +246,17 @@ func TestASignalThatIsStored(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 70, paid)
 }
+
+// TestASignalThatIsRepeatedAfterTheEnd: its sender, who has missed the first answer, must not refund a payment that the saga has got.
+func TestASignalThatIsRepeatedAfterTheEnd(t *testing.T) {
+	e := openEngine(t, saga.Config{Logger: quiet(), Store: sagalog.NewMemory()})
+	order := saga.Code("order", "1", func(c *saga.Context, _ int) (int, error) { return saga.Await[int](c, "paid", 0) })
+	require.NoError(t, e.Register(t.Context(), order))
+	s, err := order.Start(t.Context(), e, 0, saga.StartOptions{})
+	require.NoError(t, err)
+	require.NoError(t, e.Signal(t.Context(), s.ID, "paid", 70, saga.SignalOptions{Key: "first"}))
+	_, err = s.Wait(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, e.Signal(t.Context(), s.ID, "paid", 70, saga.SignalOptions{Key: "first"}))
+	require.ErrorIs(t, e.Signal(t.Context(), s.ID, "paid", 70, saga.SignalOptions{Key: "second"}), saga.ErrEnded)
+}

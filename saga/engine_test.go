@@ -163,7 +163,7 @@ func TestFunctionsAsServices(t *testing.T) {
 		})
 	}
 	e := openEngine(t, saga.Config{Store: sagalog.NewMemory()})
-	for want, fn := range map[string]any{"is no function": 5, "variadic": func(...int) {}, "at most one result": func() (int, int) { return 0, 0 }} {
+	for want, fn := range map[string]any{"int is no function": 5, "<nil> is no function": nil, "variadic": func(...int) {}, "at most one result": func() (int, int) { return 0, 0 }} {
 		assert.ErrorContains(t, e.Func("s", "do", fn), want)
 	}
 	require.NoError(t, e.Func("s", "do", func() {}))

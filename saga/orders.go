@@ -33,7 +33,7 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	switch {
 	case errors.Is(err, sagalog.ErrNotFound): // it never began
 		return protocol.BranchPhaseTwoCommitted, nil
-	case saga == nil:
+	case !isLogged(saga, err):
 		return protocol.BranchPhaseTwoCommitFailedRetryable, err
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
@@ -76,13 +76,19 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 		saga, err = r.e.states.CompensateExcept(ctx, b.XID, done)
 	}
 	switch {
-	case saga == nil:
+	case !isLogged(saga, err):
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case saga.Compensation == "" && saga.Status == machine.Succeeded: // the coordinator orders a commit then, and hears of the end
 		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
 	}
 	return protocol.BranchPhaseTwoRollbackFailedRetryable, because(err, saga)
+}
+
+// isLogged tells whether the log has a saga as an order has returned it. A run that has stopped may be ahead of the log, and a
+// coordinator that hears of an end does not ask again.
+func isLogged(s *Saga, err error) bool {
+	return s != nil && (err == nil || errors.Is(err, driver.ErrFault))
 }
 
 // forward continues a saga, after the step of the branch done, which a person has done by hand, unless that is protocol.WholeSaga.

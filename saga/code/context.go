@@ -28,9 +28,10 @@ func (c *Context) Now() time.Time {
 
 // command is something that a function waits for.
 type command struct {
-	place  history.Place
-	strand *strand
-	row    *machine.Row
+	place history.Place
+	// waiting is the strand that gave it; for a version, all that have asked.
+	waiting []*strand
+	row     *machine.Row
 	// input goes into the row.
 	input any
 	// do makes the call of a step or of a saga in the saga.
@@ -61,7 +62,7 @@ type ended struct {
 
 // do waits for a command and returns its row.
 func (c *Context) do(cmd *command) *machine.Row {
-	cmd.strand = c.s
+	cmd.waiting = []*strand{c.s}
 	c.s.run.fresh = append(c.s.run.fresh, cmd)
 	c.s.park()
 	return cmd.row

@@ -92,7 +92,6 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 	if err != nil {
 		return err
 	}
-	r.inst.Compensation = machine.Succeeded
 	for _, cmd := range todo {
 		row, err := r.beginUndo(ctx, cmd, note)
 		if err != nil {
@@ -105,9 +104,10 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 		}
 		if failed {
 			r.inst.Compensation = machine.Failed
-			break
+			return r.finish(ctx)
 		}
 	}
+	r.inst.Compensation = machine.Succeeded
 	return r.finish(ctx)
 }
 
@@ -120,13 +120,7 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 		ServiceMethod: history.ShortPath(pathOfUndo + cmd.row.ServiceMethod), CompensatedFor: cmd.row.ID, ForUpdate: true,
 		Started: time.Now().UTC().Truncate(time.Millisecond), Status: machine.Running}
 	r.h.Number(row)
-	b := &machine.Batch{Begun: []*machine.Row{row}}
-	if note != nil {
-		own := *note
-		own.Compensation = machine.Running
-		b.Note = &own
-	}
-	if err := r.write(ctx, b); err != nil {
+	if err := r.write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Note: note}); err != nil {
 		return nil, err
 	}
 	r.h.Add(row)
@@ -210,27 +204,31 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) ended 
 // goOnInner takes up an inner saga that had begun. One that has halted goes on, as
 // the outer one does.
 func (r *run) goOnInner(ctx context.Context, inner *run) (*run, error) {
-	if !inner.inst.Live {
-		log := &machine.Log{Instance: inner.inst, Rows: inner.h.Rows()}
-		if log.Instance.Status != machine.Unknown || log.Instance.Compensation != "" {
-			return inner, nil
-		}
-		halted := *log.Instance
-		b, err := r.e.goOn(ctx, log, inner.program)
-		if errors.Is(err, driver.ErrChanged) {
-			*log.Instance = halted
-			return inner, nil
-		}
-		if err == nil {
-			err = r.Log().Write(ctx, b)
-		}
-		if err != nil {
-			return nil, err
-		}
-		inner = r.inner(inner.program, log.Instance, log.Rows)
-	} else if err := r.Log().Write(ctx, takeUp(inner.inst)); err != nil {
+	i := inner.inst
+	if i.Live {
+		return r.rerun(ctx, inner, takeUp(i))
+	}
+	if i.Status != machine.Unknown || i.Compensation != "" {
+		return inner, nil
+	}
+	halted := *i
+	b, err := r.e.goOn(ctx, &machine.Log{Instance: i, Rows: inner.h.Rows()}, inner.program)
+	if errors.Is(err, driver.ErrChanged) {
+		*i = halted
+		return inner, nil
+	}
+	if err != nil {
 		return nil, err
 	}
+	return r.rerun(ctx, inner, b)
+}
+
+// rerun takes an inner saga up with b, and runs it to its end.
+func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, error) {
+	if err := r.Log().Write(ctx, b); err != nil {
+		return nil, err
+	}
+	inner = r.inner(inner.program, inner.inst, inner.h.Rows())
 	return inner, inner.run(ctx)
 }
 
@@ -240,29 +238,15 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 	if err != nil {
 		return fatal{err}
 	}
-	if inner == nil { // it had not begun
+	if inner == nil || inner.inst.Compensation == machine.Succeeded { // it had not begun, or is undone
 		return nil
 	}
-	if !inner.inst.Live || inner.inst.Compensation == "" {
-		log := &machine.Log{Instance: inner.inst, Rows: inner.h.Rows()}
-		if log.Instance.Live { // nobody else runs it: its outer saga is ours
-			log.Instance.Live, log.Instance.Status = false, machine.Failed
-		}
-		b, err := restart(log, inner.program, true)
-		if err != nil {
-			return fatal{err}
-		}
-		if b == nil {
-			return nil
-		}
-		if err := r.Log().Write(ctx, b); err != nil {
-			return fatal{err}
-		}
-		inner = r.inner(inner.program, log.Instance, log.Rows)
-	} else if err := r.Log().Write(ctx, takeUp(inner.inst)); err != nil {
-		return fatal{err}
+	i := inner.inst
+	if i.Live && i.Compensation == "" { // nobody else runs it: its outer saga is ours
+		i.Status = machine.Failed
 	}
-	if err := inner.run(ctx); err != nil {
+	i.Compensation = machine.Running
+	if inner, err = r.rerun(ctx, inner, takeUp(i)); err != nil {
 		return fatal{err}
 	}
 	if inner.inst.Compensation == machine.Failed {

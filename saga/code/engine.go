@@ -176,19 +176,12 @@ func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.
 // Resume is a driver.Resume, after a crash. The saga is settled when the function has
 // done again what it had done.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-	p := e.defined(d)
-	if err := e.have(p, log.Instance.ID); err != nil {
-		return nil, nil, err
-	}
-	if err := e.Log().Write(life, takeUp(log.Instance)); err != nil {
-		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
-	}
-	return e.launch(life, e.newRun(p, log.Instance, log.Rows), nil), nil, nil
+	return e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) { return takeUp(log.Instance), nil })(life, log, d)
 }
 
 // Forward runs the step of a saga that failed last again, and goes on.
 func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
-	return e.operate(ctx, id, func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.goOn(ctx, log, p) })
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.goOn(ctx, log, p) }))
 }
 
 // goOn is restart for a saga that is to go on. Its function may have done more after the step had failed that is to be repeated: then
@@ -218,18 +211,18 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 			return e.Shown(log, d), nil
 		} // it has ended before it heard of it
 	}
-	return e.operate(ctx, id, func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		if !may(log.Instance) {
 			return nil, nil
 		}
 		return restart(log, p, true)
-	})
+	}))
 }
 
 // CompensateExcept undoes a saga of which a person has undone a step by hand whose compensation had failed. The step is named by the
 // id of its row.
 func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver.Saga, error) {
-	return e.operate(ctx, id, func(log *machine.Log, p *Program) (*machine.Batch, error) {
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		undone := history.New(log.Rows).Undo(&machine.Row{ID: step})
 		if undone == nil || !undone.Finished() || undone.Status == machine.Succeeded {
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
@@ -240,17 +233,17 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 			b.Done = append(b.Done, undone)
 		}
 		return b, err
-	})
+	}))
 }
 
 func ordered() *machine.Failure {
 	return &machine.Failure{Class: "Compensate", Message: "a rollback was ordered"}
 }
 
-// operate takes up a saga that is not running with what begin returns; nil means that nothing is to be done.
-func (e *Engine) operate(ctx context.Context, id string, begin func(*machine.Log, *Program) (*machine.Batch, error)) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-		p := e.defined(d)
+// resume returns what takes up a claimed saga with the batch of begin; nil means that nothing is to be done.
+func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
+	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
+		id, p := log.Instance.ID, e.defined(d)
 		if err := e.have(p, id); err != nil {
 			return nil, nil, err
 		}
@@ -265,7 +258,7 @@ func (e *Engine) operate(ctx context.Context, id string, begin func(*machine.Log
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}
 		return e.launch(life, e.newRun(p, log.Instance, log.Rows), nil), nil, nil
-	})
+	}
 }
 
 // restart returns what takes an instance up again, or nil if nothing is to be done.

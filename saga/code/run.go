@@ -75,56 +75,53 @@ var errUndo = errors.New("the saga is undone")
 
 // run takes the instance to its end. An error leaves it where the log has it.
 func (r *run) run(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
 	calls, stopCalls := context.WithCancel(ctx)
-	// Strands and calls must not outlive the run.
+	defer stopCalls()
+	// Strands, calls and inner sagas must not outlive the run.
 	defer func() {
 		r.unwind()
-		stopCalls()
+		stop()
 		for ; r.calls > 0; r.calls-- {
 			<-r.results
 		}
 	}()
-	main := r.start()
-	for !main.ended {
-		if err := r.advance(ctx, calls, main); errors.Is(err, errUndo) {
-			stopCalls()
-			close(r.inside)
-			return r.interrupted(ctx)
-		} else if err != nil {
-			return err
-		}
+	main, err := r.play(ctx, calls)
+	if errors.Is(err, errUndo) {
+		stopCalls()
+		close(r.inside)
+		return r.interrupted(ctx)
 	}
-	if err := r.h.Complete(); err != nil {
-		return r.changed(err)
+	if err != nil {
+		return err
 	}
 	r.isReplayed()
 	return r.returned(ctx, main.err)
-}
-
-// start makes the function ready to run.
-func (r *run) start() *strand {
-	in, _ := r.inst.StartParams[codeIn].(string)
-	return r.spawn(nil, "", func(c *Context) (err error) {
-		r.out, err = r.program.Run(c, in)
-		return err
-	})
 }
 
 // rehearse tells whether the function comes to all that the log has. It writes and calls nothing.
 func (r *run) rehearse(ctx context.Context) error {
 	defer r.unwind()
 	r.undoing = true
-	for main := r.start(); !main.ended; {
-		if err := r.advance(ctx, ctx, main); errors.Is(err, errUndo) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-	}
-	if err := r.h.Complete(); err != nil {
-		return r.changed(err)
+	if _, err := r.play(ctx, ctx); !errors.Is(err, errUndo) {
+		return err
 	}
 	return nil
+}
+
+// play runs the function until it returns.
+func (r *run) play(ctx, calls context.Context) (*strand, error) {
+	in, _ := r.inst.StartParams[codeIn].(string)
+	main := r.spawn(nil, "", func(c *Context) (err error) {
+		r.out, err = r.program.Run(c, in)
+		return err
+	})
+	for !main.ended {
+		if err := r.advance(ctx, calls, main); err != nil {
+			return nil, err
+		}
+	}
+	return main, r.changed(r.h.Complete())
 }
 
 // advance lets the function run until it waits, makes durable what it has begun, and
@@ -145,7 +142,7 @@ func (r *run) advance(ctx, calls context.Context, main *strand) error {
 		cmd := r.open[row.ServiceMethod]
 		delete(r.open, cmd.place.Path)
 		r.now = history.Ended(row)
-		r.ready = append(r.ready, cmd.strand)
+		r.ready = append(r.ready, cmd.waiting...)
 	}
 	return err
 }
@@ -156,6 +153,10 @@ func (r *run) begin(ctx context.Context) error {
 	var b machine.Batch
 	for _, cmd := range r.fresh {
 		if r.undoing && !r.h.Has(cmd.place.Path) { // the order to undo came before this
+			continue
+		}
+		if first := r.open[cmd.place.Path]; first != nil { // branches that ask for one version share its row
+			cmd.row, first.waiting = first.row, append(first.waiting, cmd.waiting...)
 			continue
 		}
 		row, err := r.h.Visit(cmd.place)
@@ -238,16 +239,16 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	if b.Note == nil && b.Finish == nil { // one that has lost the instance begins nothing
 		b.Guard = r.inst
 	}
-	return r.Write(ctx, b, r.program.Timeout, func(row *machine.Row) (origin, first *machine.Row) {
+	return r.Write(ctx, b, r.program.Timeout, func(row *machine.Row) *machine.Row {
 		if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {
-			return nil, nil
+			return nil
 		}
 		for _, other := range r.h.Rows() {
 			if other.ID == row.CompensatedFor {
-				return other, other
+				return other
 			}
 		}
-		return row, row
+		return row
 	})
 }
 
@@ -330,7 +331,6 @@ func (r *run) await(ctx context.Context) (ended, error) {
 		if err != nil || end.command != nil {
 			return end, err
 		}
-		timer := time.NewTimer(wait)
 		var park <-chan struct{}
 		if r.calls == 0 { // nothing is lost by parking it
 			park = r.Parked()
@@ -338,7 +338,10 @@ func (r *run) await(ctx context.Context) (ended, error) {
 		select {
 		case end = <-r.results:
 			r.calls--
-		case <-timer.C:
+			if errors.Is(end.fatal, driver.ErrClosed) { // an inner saga is parked, and the steps beside it may still end
+				end = ended{}
+			}
+		case <-time.After(wait):
 		case <-news:
 		case <-limit.C:
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
@@ -354,7 +357,6 @@ func (r *run) await(ctx context.Context) (ended, error) {
 		case <-ctx.Done():
 			err = driver.ErrClosed
 		}
-		timer.Stop()
 		if err == nil && ctx.Err() != nil { // what a call said while it was being stopped says nothing
 			err = driver.ErrClosed
 		}

@@ -6,9 +6,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -38,6 +40,12 @@ func (e *Engine) signal(ctx context.Context, id, name, text string, o SignalOpti
 	if name == "" || len(name) > 100 {
 		return errors.New("want a name of 1 to 100 bytes")
 	}
+	now := time.Now()
+	rowID := sagalog.NewID(now)
+	if o.Key != "" {
+		sum := sha256.Sum256([]byte(name + "\x00" + o.Key))
+		rowID = "signal-" + hex.EncodeToString(sum[:16])
+	}
 	log, d, err := e.Load(ctx, id)
 	switch {
 	case err != nil:
@@ -45,33 +53,32 @@ func (e *Engine) signal(ctx context.Context, id, name, text string, o SignalOpti
 	case d.Type != sagalog.Code:
 		return errors.New("a state machine takes no signals")
 	case hearsNothing(log.Instance):
-		return ErrEnded
+		return undelivered(log, rowID)
 	}
 	delivered := &machine.Row{}
-	history.New(nil).End(delivered, time.Now(), text)
+	history.New(nil).End(delivered, now, text)
 	if err := e.Log().Takes(delivered.Output); err != nil {
 		return err
 	}
-	now := time.Now()
-	row := &machine.Row{ID: sagalog.NewID(now), InstanceID: id, Name: name, Type: string(history.Signal), ServiceName: d.Name,
+	row := &machine.Row{ID: rowID, InstanceID: id, Name: name, Type: string(history.Signal), ServiceName: d.Name,
 		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}
-	if o.Key != "" {
-		sum := sha256.Sum256([]byte(name + "\x00" + o.Key))
-		row.ID = "signal-" + hex.EncodeToString(sum[:16])
-	}
 	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}})
-	if o.Key != "" && errors.Is(err, sagalog.ErrExists) {
-		return nil
-	}
-	if err != nil {
+	if err != nil && (o.Key == "" || !errors.Is(err, sagalog.ErrExists)) {
 		return err
 	}
 	// The saga may have ended before the write. If that cannot be read, the signal counts as sent: a repetition would be a second one.
-	log, _, err = e.Load(ctx, id)
-	if err == nil && hearsNothing(log.Instance) && !slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.ID == row.ID && r.Finished() }) {
-		return ErrEnded
+	if log, _, err = e.Load(ctx, id); err == nil && hearsNothing(log.Instance) {
+		return undelivered(log, rowID)
 	}
 	return nil
+}
+
+// undelivered returns ErrEnded unless the saga has got the signal with this id.
+func undelivered(log *machine.Log, id string) error {
+	if slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.ID == id && r.Finished() }) {
+		return nil
+	}
+	return ErrEnded
 }
 
 // hearsNothing tells whether an instance takes no more signals: it has ended, or is being undone.
@@ -120,23 +127,15 @@ func (e *Engine) watchSignals(ctx context.Context) {
 		return
 	}
 	e.watching = true
+	ctx, stop := context.WithCancel(ctx)
+	e.Background(func() { <-e.Parked(); stop() }) // also a read that hangs
 	e.Background(func() {
-		ticker := time.NewTicker(watchEvery)
-		defer ticker.Stop()
-		for {
-			select {
-			case <-e.Parked():
-				return
-			case <-ticker.C:
-			}
+		for driver.Sleep(ctx, watchEvery) {
 			e.mu.Lock()
-			ids := make([]string, 0, len(e.waiting))
-			for id := range e.waiting {
-				ids = append(ids, id)
-			}
+			ids := slices.Collect(maps.Keys(e.waiting))
 			e.mu.Unlock()
 			rows, err := e.Store.Signals(ctx, ids)
-			if err != nil {
+			if err != nil && ctx.Err() == nil {
 				e.Logger.Warn("saga: signals from other processes could not be read; trying again", "error", err)
 			}
 			for _, row := range rows {

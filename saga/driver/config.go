@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -72,23 +73,15 @@ func (c *Config) complete() error {
 			return fmt.Errorf("saga: Config.%s %v: want more than 0", name, *d)
 		}
 	}
-	if c.Timeout == 0 {
-		c.Timeout = 30 * time.Minute
-	}
-	if c.InvokeTimeout == 0 {
-		c.InvokeTimeout = 5 * time.Minute
-	}
+	c.Timeout = cmp.Or(c.Timeout, 30*time.Minute)
+	c.InvokeTimeout = cmp.Or(c.InvokeTimeout, 5*time.Minute)
+	c.Tenant = cmp.Or(c.Tenant, "000001")
+	c.Logger = cmp.Or(c.Logger, slog.Default())
 	if c.MaxResult <= 0 {
 		c.MaxResult = 1<<16 - 1
 	}
-	if c.Tenant == "" {
-		c.Tenant = "000001"
-	}
 	if c.Parallel <= 0 {
 		c.Parallel = 256
-	}
-	if c.Logger == nil {
-		c.Logger = slog.Default()
 	}
 	return nil
 }

@@ -137,9 +137,8 @@ func (t Transaction) tellEnd(ctx context.Context, i *machine.Instance, timeout t
 }
 
 // Write makes a batch durable and reports what it means to the coordinator. branch
-// tells of a row that has ended which one it undoes, or itself, and which one has the
-// branch; nil if it has none.
-func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) (origin, first *machine.Row)) error {
+// returns the row that has the branch of a row that has ended, or nil.
+func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) error {
 	if b.Empty() {
 		return nil
 	}
@@ -151,11 +150,11 @@ func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.D
 }
 
 // Tell reports what a written batch means to the coordinator.
-func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) (origin, first *machine.Row)) {
+func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) {
 	if t.XID != "" && !t.NoBranches {
 		for _, r := range b.Done {
-			if origin, first := branch(r); first != nil {
-				t.reportBranch(ctx, r, origin, first)
+			if first := branch(r); first != nil {
+				t.reportBranch(ctx, r, first)
 			}
 		}
 	}
@@ -182,10 +181,9 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 	return protocol.StatusUnKnown
 }
 
-// reportBranch reports how a run r ended, which is that of origin or undoes it;
-// first is the one that has the branch.
-func (t Transaction) reportBranch(ctx context.Context, r, origin, first *machine.Row) {
-	status := branchStatus(r, origin)
+// reportBranch reports how a run r ended; first is the one that has the branch.
+func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
+	status := branchStatus(r)
 	if status == protocol.BranchPhaseTwoCommitted && !t.ReportSuccess && r.RetriedFor == "" && r.Failure == nil { // else it was reported as failed
 		return
 	}
@@ -201,15 +199,15 @@ func (t Transaction) reportBranch(ctx context.Context, r, origin, first *machine
 	}
 }
 
-func branchStatus(r, origin *machine.Row) protocol.BranchStatus {
+func branchStatus(r *machine.Row) protocol.BranchStatus {
 	switch {
 	case r.CompensatedFor != "" && r.Status == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked
 	case r.CompensatedFor != "":
 		return protocol.BranchPhaseTwoRollbackFailedRetryable
-	case origin.Status == machine.Succeeded:
+	case r.Status == machine.Succeeded:
 		return protocol.BranchPhaseTwoCommitted
-	case origin.Status == machine.Failed, origin.Status == machine.Unknown:
+	case r.Status == machine.Failed, r.Status == machine.Unknown:
 		return protocol.BranchPhaseOneFailed
 	}
 	return protocol.BranchUnknown

@@ -174,9 +174,7 @@ func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) 
 	return of, nil
 }
 
-// Release ends a claim. Run does so by itself.
-func (d *Driver) Release(id string) { d.release(id) }
-
+// release ends a claim.
 func (d *Driver) release(id string) *Life {
 	d.mu.Lock()
 	defer d.work.Done()
@@ -188,7 +186,7 @@ func (d *Driver) release(id string) *Life {
 	return l
 }
 
-// leave is Release. If the saga was stopped where it was, the driver looks for it later, or remembers why it would be in vain.
+// leave is release. If the saga was stopped where it was, the driver looks for it later, or remembers why it would be in vain.
 func (d *Driver) leave(id string, err error) {
 	l := d.release(id)
 	if errors.Is(err, ErrChanged) || errors.Is(err, ErrNotRegistered) {
@@ -328,7 +326,7 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 	err := d.Store.Write(ctx, b)
 	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)
-		d.Release(b.Instance().ID)
+		d.release(b.Instance().ID)
 	}
 	return err
 }

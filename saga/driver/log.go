@@ -90,7 +90,8 @@ func (l Log) begun(ctx context.Context, id string, unanswered error) error {
 // Children are those of Store.
 func (l Log) Children(ctx context.Context, parentID string) (ids []string, err error) {
 	read := func() error { ids, err = l.d.Store.Children(ctx, parentID); return err }
-	return ids, l.retry(ctx, parentID, read(), read)
+	err = l.retry(ctx, parentID, read(), read)
+	return ids, err
 }
 
 // Load is that of Driver.
@@ -103,7 +104,8 @@ func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.
 // Signals are those of Store for one instance.
 func (l Log) Signals(ctx context.Context, id string) (rows []*machine.Row, err error) {
 	read := func() error { rows, err = l.d.Store.Signals(ctx, []string{id}); return err }
-	return rows, l.retry(ctx, id, read(), read)
+	err = l.retry(ctx, id, read(), read)
+	return rows, err
 }
 
 // final errors stay, however often something is tried.
@@ -119,10 +121,8 @@ func final(err error) bool {
 
 // Sleep waits, and tells whether it has done so to the end.
 func Sleep(ctx context.Context, wait time.Duration) bool {
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(wait):
 		return true
 	case <-ctx.Done():
 		return false

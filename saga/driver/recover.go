@@ -84,19 +84,14 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 }
 
 func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Resume) error {
-	var mu sync.Mutex
-	var failed []error
+	failed := make([]error, len(logs))
 	var all sync.WaitGroup
 	places := make(chan struct{}, d.Parallel)
-	for _, log := range logs {
+	for i, log := range logs {
 		places <- struct{}{}
 		all.Go(func() {
 			defer func() { <-places }()
-			if err := d.recoverOne(ctx, log, resume); err != nil {
-				mu.Lock()
-				defer mu.Unlock()
-				failed = append(failed, err)
-			}
+			failed[i] = d.recoverOne(ctx, log, resume)
 		})
 	}
 	all.Wait()
@@ -133,7 +128,7 @@ func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume R
 	log, definition, err := d.Load(life, id)
 	err = OutageOf(err)
 	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) { // it has ended since, or another engine has taken it
-		d.Release(id)
+		d.release(id)
 		return nil
 	}
 	var r *Run

@@ -134,6 +134,9 @@ func New(rows []*machine.Row) *History {
 	slices.SortStableFunc(rows, func(a, b *machine.Row) int { return cmp.Compare(Begun(a), Begun(b)) })
 	h := &History{at: map[string]*machine.Row{}, visited: map[*machine.Row]bool{}, undos: map[string]*machine.Row{}}
 	for _, r := range rows {
+		if Kind(r.Type) == Version && h.Has(r.ServiceMethod) { // format 1 has it once for each branch that asked at the same time
+			continue
+		}
 		h.Add(r)
 		if r.IsCompensation() || Kind(r.Type) == Signal {
 			continue
@@ -260,9 +263,6 @@ func (h *History) ToUndo() []*machine.Row {
 	}
 	return rows
 }
-
-// Visited tells whether the function has come to a row.
-func (h *History) Visited(r *machine.Row) bool { return h.visited[r] }
 
 // Undo returns the last row that undoes r, or nil.
 func (h *History) Undo(r *machine.Row) *machine.Row { return h.undos[r.ID] }

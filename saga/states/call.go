@@ -181,15 +181,12 @@ func (t *tasks) runChild(ctx context.Context, c machine.Call) ended {
 	if t.stopsFor(err) {
 		return ended{outage: err}
 	}
-	if err != nil && x == nil {
+	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
 		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
 		if errors.Is(err, machine.ErrDenied) { // the run that is repeated tells how it stands
 			result.Status = c.Origin.Status
 		}
 		return ended{Result: result}
-	}
-	if err != nil && !errors.Is(err, driver.ErrFault) {
-		return ended{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(err)}}
 	}
 	i := x.Instance
 	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {

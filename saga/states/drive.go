@@ -89,15 +89,15 @@ func (t *tasks) write(ctx context.Context, step *machine.Step) error {
 	return t.Write(ctx, &step.Batch, t.Timeout, t.branch)
 }
 
-// branch tells which row r undoes, or r, and which has the branch.
-func (t *tasks) branch(r *machine.Row) (origin, first *machine.Row) {
-	origin = r
+// branch returns the row that has the branch of r, or of the row that r undoes.
+func (t *tasks) branch(r *machine.Row) *machine.Row {
+	origin := r
 	for _, other := range t.x.Rows {
 		if r.CompensatedFor != "" && other.ID == r.CompensatedFor {
 			origin = other
 		}
 	}
-	return origin, t.x.Origin(origin)
+	return t.x.Origin(origin)
 }
 
 // identify gives the new rows their ids. Without them the instance ends.

@@ -29,9 +29,10 @@ var (
 )
 
 // newFunction accepts func([context.Context,] arguments…) ([result] [, error]).
-func newFunction(v reflect.Value) (*function, error) {
+func newFunction(fn any) (*function, error) {
+	v := reflect.ValueOf(fn)
 	if v.Kind() != reflect.Func || v.IsNil() {
-		return nil, fmt.Errorf("%s is no function", v.Type())
+		return nil, fmt.Errorf("%T is no function", fn)
 	}
 	t := v.Type()
 	f := &function{call: v}
@@ -161,10 +162,6 @@ func plainCopy(v any) (any, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a result that cannot be logged: %w", err)
 	}
-	return decode(text)
-}
-
-func decode(text []byte) (any, error) {
 	var plain any
 	if err := exactjson.Unmarshal(text, &plain); err != nil {
 		return nil, err
@@ -177,7 +174,7 @@ func decode(text []byte) (any, error) {
 // return an error last. Arguments and the result go through encoding/json unless
 // their types are JSON's own.
 func (e *Engine) Func(service, method string, fn any) error {
-	f, err := newFunction(reflect.ValueOf(fn))
+	f, err := newFunction(fn)
 	if err != nil {
 		return fmt.Errorf("service %s.%s: %w", service, method, err)
 	}
