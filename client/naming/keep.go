@@ -6,6 +6,9 @@ import (
 	"time"
 )
 
+// RequestWait bounds one request to a registry or a configuration centre, with the connection if there is none.
+const RequestWait = 3 * time.Second
+
 const (
 	firstPause = 100 * time.Millisecond
 	lastPause  = 5 * time.Second

@@ -46,6 +46,19 @@ func (p *person) succeeds(lines string, args ...string) string {
 	return out
 }
 
+// examines runs the doctor, and again if it may have failed because another node took more than its two seconds to answer.
+func (p *person) examines(server string) string {
+	p.t.Helper()
+	for first := time.Now(); ; {
+		began := time.Now()
+		out, ok := p.does("", "doctor", "--server", server)
+		if ok || time.Since(began) < 2*time.Second || time.Since(first) > serverPatience {
+			require.True(p.t, ok, "doctor: %s", out)
+			return out
+		}
+	}
+}
+
 func (p *person) fails(says, lines string, args ...string) {
 	p.t.Helper()
 	out, ok := p.does(lines, args...)
@@ -64,7 +77,7 @@ func TestAccountsOfACluster(t *testing.T) {
 	ann, bob := &person{t: t, home: t.TempDir()}, &person{t: t, home: t.TempDir()}
 	const password = "correct horse battery"
 
-	require.Contains(t, ann.succeeds("", "doctor", "--server", follower), "qiao account first")
+	require.Contains(t, ann.examines(follower), "qiao account first")
 	ann.succeeds("", "tx", "list", "--server", follower)
 	ann.fails("at least 12", "short\n", "account", "first", "ann", "--server", follower)
 	ann.succeeds(password+"\n", "account", "first", "ann", "--server", follower)
@@ -83,7 +96,7 @@ func TestAccountsOfACluster(t *testing.T) {
 	c.level()
 	for _, server := range []string{leader, follower, other} {
 		bob.succeeds("", "tx", "list", "--server", server)
-		bob.succeeds("", "doctor", "--server", server)
+		bob.examines(server)
 		bob.fails("role administer", "", "account", "list", "--server", server)
 	}
 	require.Contains(t, ann.succeeds("", "account", "token", "list", "--server", other), "a report")

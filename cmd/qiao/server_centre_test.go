@@ -72,7 +72,9 @@ func TestServersAndClientsFollowSettingsInZooKeeper(t *testing.T) {
 	r, err := zookeeper.New(zookeeper.Config{Servers: []string{z.Addr()}, Logger: slog.New(slog.DiscardHandler)})
 	require.NoError(t, err)
 	defer func() { assert.NoError(t, r.Close()) }()
-	cfg, err := client.FromCentre(t.Context(), r.Centre(""), client.Config{ApplicationID: "order", Group: "shop", Resolver: r, Logger: slog.New(slog.DiscardHandler)})
+	cfg, err := testenv.Answer(t, func(ctx context.Context) (client.Config, error) {
+		return client.FromCentre(ctx, r.Centre(""), client.Config{ApplicationID: "order", Group: "shop", Resolver: r, Logger: slog.New(slog.DiscardHandler)})
+	})
 	require.NoError(t, err)
 	c, err := client.Open(t.Context(), cfg)
 	require.NoError(t, err)
@@ -125,13 +127,15 @@ func TestServerHasSettingsFromApollo(t *testing.T) {
 	secret := filepath.Join(t.TempDir(), "secret")
 	require.NoError(t, os.WriteFile(secret, []byte("correct horse\n"), 0o600))
 	printed := func(more ...string) (string, error) {
-		var out bytes.Buffer
-		root := newRootCommand()
-		root.SetOut(&out)
-		root.SetErr(&out)
-		root.SetArgs(append([]string{"server", "--print-config", "--data", t.TempDir(), "--config-centre", "apollo" + strings.TrimPrefix(apollo.URL, "http") + "/seata?appId=shop&cluster=east"}, more...))
-		err := root.ExecuteContext(t.Context())
-		return out.String(), err
+		return testenv.Answer(t, func(ctx context.Context) (string, error) {
+			var out bytes.Buffer
+			root := newRootCommand()
+			root.SetOut(&out)
+			root.SetErr(&out)
+			root.SetArgs(append([]string{"server", "--print-config", "--data", t.TempDir(), "--config-centre", "apollo" + strings.TrimPrefix(apollo.URL, "http") + "/seata?appId=shop&cluster=east"}, more...))
+			err := root.ExecuteContext(ctx)
+			return out.String(), err
+		})
 	}
 	text, err := printed("--config-password-file", secret)
 	require.NoError(t, err)

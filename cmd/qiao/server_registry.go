@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"fmt"
 	"log/slog"
-	"os"
 	"strings"
 
 	"github.com/qiao-tx/qiao/client/naming"
@@ -140,27 +139,14 @@ func (a advised) ServeGroups(groups func(context.Context) ([]string, error)) {
 
 // admission reads what another server lets this one in by.
 func admission(passwordFile string, s config.Secure, logger *slog.Logger) (password string, secure *tls.Config, err error) {
-	if password, err = passwordIn(passwordFile); err != nil {
+	if password, err = readPassword("password-file", passwordFile); err != nil {
 		return "", nil, err
+	}
+	if password == "" && passwordFile != "" {
+		return "", nil, fmt.Errorf("password-file: %s is empty", passwordFile)
 	}
 	secure, err = secured(s, logger)
 	return password, secure, err
-}
-
-// passwordIn reads a file with a password; "" is none.
-func passwordIn(file string) (string, error) {
-	if file == "" {
-		return "", nil
-	}
-	text, err := os.ReadFile(file)
-	if err != nil {
-		return "", fmt.Errorf("password-file: %w", err)
-	}
-	password := strings.TrimRight(string(text), "\r\n")
-	if password == "" {
-		return "", fmt.Errorf("password-file: %s is empty", file)
-	}
-	return password, nil
 }
 
 // secured is the configuration of connections with TLS, or nil without.

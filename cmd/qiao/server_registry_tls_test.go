@@ -70,7 +70,7 @@ func TestRegistriesWithTLS(t *testing.T) {
 			n := namingtest.Announce(t, r, "10.0.0.1:8091")
 			n.AwaitListed()
 			namingtest.AwaitFound(t, r, "10.0.0.1:8091")
-			require.NoError(t, n.Stop())
+			n.Leave()
 		})
 	}
 }

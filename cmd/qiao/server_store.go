@@ -97,7 +97,7 @@ func passwordNow(file, first string) func() string {
 	var last atomic.Value
 	last.Store(first)
 	return func() string {
-		if password, err := passwordIn(file); err == nil {
+		if password, err := readPassword("password-file", file); err == nil && password != "" {
 			last.Store(password)
 		}
 		return last.Load().(string)

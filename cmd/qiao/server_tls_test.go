@@ -75,6 +75,6 @@ func TestEverythingOverTLS(t *testing.T) {
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(t, err)
 	require.Contains(t, string(text), "this server wants TLS")
-	_, err = client.Open(t.Context(), client.Config{Addresses: []string{node}, ApplicationID: "shop", ConnectTimeout: 5 * time.Second, TMTimeout: 5 * time.Second})
+	_, err = client.Open(t.Context(), client.Config{Addresses: []string{node}, ApplicationID: "shop", ConnectTimeout: serverPatience, TMTimeout: serverPatience})
 	require.ErrorContains(t, err, "this server wants TLS")
 }

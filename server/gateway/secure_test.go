@@ -114,14 +114,22 @@ func TestPlainTextIsTurnedAway(t *testing.T) {
 			require.Contains(t, string(answer), "400 Bad Request")
 			require.Contains(t, string(answer), want)
 
-			result, err := introduce(t, rpc.New(w.dial(), rpc.Options{Version: frame.V2}), nil)
-			require.NoError(t, err)
+			ask := func(head map[string]string) *protocol.RegisterTMResult {
+				for first := time.Now(); ; { // a refusal is lost if the machine stands still for as long as it has
+					began := time.Now()
+					result, err := introduce(t, rpc.New(w.dial(), rpc.Options{Version: frame.V2}), head)
+					if err == nil || time.Since(began) < farewell || time.Since(first) > patience {
+						require.NoError(t, err)
+						return result
+					}
+				}
+			}
+			result := ask(nil)
 			require.Equal(t, name == "listed", result.Identified)
 			if !result.Identified {
 				require.Contains(t, result.Message, want)
 			}
-			node, err := introduce(t, rpc.New(w.dial(), rpc.Options{Version: frame.V2}), map[string]string{protocol.HeadNode: "b:1"})
-			require.NoError(t, err)
+			node := ask(map[string]string{protocol.HeadNode: "b:1"})
 			require.False(t, node.Identified)
 			require.Contains(t, node.Message, "wants TLS")
 

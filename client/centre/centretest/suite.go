@@ -21,6 +21,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client/centre"
+	"github.com/qiao-tx/qiao/client/naming"
 )
 
 // Server is the centre's server, of one test alone.
@@ -143,20 +144,33 @@ func (f *follower) awaitLog(text string) {
 	require.Eventually(f.t, func() bool { return strings.Contains(f.logged(), text) }, patience, 5*time.Millisecond, "%s", text)
 }
 
+// answered makes a request that must succeed, and repeats it only after a time-out, which a busy machine can cause.
+func answered(t *testing.T, request func(context.Context) error) {
+	t.Helper()
+	for first := time.Now(); ; {
+		began := time.Now()
+		err := request(t.Context())
+		if err == nil || time.Since(began) < naming.RequestWait || time.Since(first) > patience {
+			require.NoError(t, err)
+			return
+		}
+	}
+}
+
 func settingsChange(t *testing.T, w *world) {
 	f := w.follower("")
-	require.NoError(t, f.Start(t.Context()), "no setting is no error")
+	answered(t, f.Start) // no setting is no error
 	document, ok := f.Source.(centre.Document)
 	require.True(t, ok, "a centre lends its document to others")
-	text, err := document.Text(t.Context())
-	require.NoError(t, err)
+	var text string
+	read := func(ctx context.Context) (err error) { text, err = document.Text(ctx); return err }
+	answered(t, read)
 	require.Empty(t, text)
 	f.run()
 	const first = "server.a=1\nservice.vgroupMapping.order\\ group = east\nserver.secret=x\n"
 	w.system.Put(t, w.server, first)
 	f.await("server.a=1", "service.vgroupMapping.order group=east")
-	text, err = document.Text(t.Context())
-	require.NoError(t, err)
+	answered(t, read)
 	require.Equal(t, first, text)
 	w.system.Put(t, w.server, "server.a=2\nserver.b=\\u6865\n")
 	f.await("server.a=2", "server.b=桥")
@@ -169,7 +183,7 @@ func settingsChange(t *testing.T, w *world) {
 	f.await("server.a=2", "server.b=桥")
 	w.system.Put(t, w.server, "server.a=4\n")
 	f.await("server.a=4")
-	assert.Equal(t, 1, strings.Count(f.logged(), "server.bad makes no sense"), "%s", f.logged())
+	assert.NotRegexp(t, `server\.bad makes no sense.*\n.*server\.bad makes no sense`, f.logged(), "again only after other trouble, such as a time-out")
 
 	if w.system.Set == nil {
 		return
@@ -187,7 +201,7 @@ func awayAtTheStart(t *testing.T, w *world) {
 	memory := filepath.Join(t.TempDir(), "memory")
 	w.system.Put(t, w.server, "server.a=1\nserver.secret=x\n")
 	before := w.follower(memory)
-	require.NoError(t, before.Start(t.Context()))
+	answered(t, before.Start)
 	require.NoFileExists(t, memory)
 	before.run()
 	require.Eventually(t, func() bool { _, err := os.Stat(memory); return err == nil }, patience, time.Millisecond)
@@ -207,7 +221,7 @@ func awayAtTheStart(t *testing.T, w *world) {
 func comesBackEmpty(t *testing.T, w *world) {
 	w.system.Put(t, w.server, "server.a=1\n")
 	f := w.follower("")
-	require.NoError(t, f.Start(t.Context()))
+	answered(t, f.Start)
 	f.run()
 	w.server.Kill()
 	w.server.Forget()

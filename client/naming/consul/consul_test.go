@@ -159,7 +159,7 @@ func accessControl(t *testing.T) {
 		_, err := testenv.Answer(t, as(token).Resolve)
 		require.ErrorContains(t, err, want)
 	}
-	require.NoError(t, n.Stop())
+	n.Leave()
 
 	s.Do(t, http.MethodPut, "kv/seata.properties", root, "client.a=1")
 	settings, err := testenv.Answer(t, client.Centre("").Read)

@@ -74,7 +74,7 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 // begin lists the node under a new lease. The entry of the process that had the
 // address before is replaced; its lease then ends without effect.
 func (l *listing) begin(ctx context.Context, client *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	lease, err := client.Grant(ctx, int64(l.registry.cfg.LeaseTTL/time.Second))
 	if err != nil {
@@ -89,7 +89,7 @@ func (l *listing) begin(ctx context.Context, client *clientv3.Client) error {
 // process that has replaced it. An etcd that does not answer is left to the lease to
 // notice.
 func (l *listing) restore(ctx context.Context, client *clientv3.Client) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	missing := clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)
 	answer, err := client.Txn(ctx).If(missing).
@@ -123,7 +123,7 @@ func (l *listing) end(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), naming.RequestWait)
 	defer cancel()
 	if _, err := client.Revoke(ctx, l.lease); err != nil && !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return l.registry.wrap("take "+l.key+" off the list; its entry ends with its lease", err)

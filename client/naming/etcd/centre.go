@@ -12,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/qiao-tx/qiao/client/centre"
+	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
@@ -52,7 +53,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	found, err := client.Get(ctx, key)
 	if err != nil {
@@ -71,7 +72,7 @@ func (s store) Settings(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	var questions []clientv3.Op
 	for _, prefix := range centre.Prefixes {

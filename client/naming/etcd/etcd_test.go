@@ -3,6 +3,7 @@
 package etcd_test
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
@@ -103,7 +105,9 @@ func TestALeaseThatIsRevoked(t *testing.T) {
 	require.NoError(t, err)
 	for _, lease := range leases.Leases {
 		_, err := raw(t, s).Revoke(t.Context(), lease.ID)
-		require.NoError(t, err)
+		if !errors.Is(err, rpctypes.ErrLeaseNotFound) { // else it has expired while the test stood still
+			require.NoError(t, err)
+		}
 	}
 	namingtest.AwaitFound(t, clients, "10.0.0.1:8091")
 }

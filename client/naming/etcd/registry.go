@@ -22,8 +22,6 @@ import (
 const keyPrefix = "registry-seata-"
 
 const (
-	// requestWait bounds one request to etcd.
-	requestWait = 3 * time.Second
 	// pingAfter is how long a connection may be silent before etcd is asked whether
 	// it is still there; etcd allows it every 5 s.
 	pingAfter = 10 * time.Second
@@ -107,13 +105,13 @@ func (r *Registry) connected() (*clientv3.Client, error) {
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: r.cfg.Endpoints, TLS: r.cfg.TLS,
 		Username: r.cfg.Username, Password: r.cfg.Password,
-		DialTimeout: requestWait, DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: requestWait,
+		DialTimeout: naming.RequestWait, DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: naming.RequestWait,
 		MaxUnaryRetries: 3,
 		DialOptions: []grpc.DialOption{
 			grpc.WithChainUnaryInterceptor(failFast),
 			grpc.WithConnectParams(grpc.ConnectParams{
 				Backoff:           backoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: lastDelay},
-				MinConnectTimeout: requestWait,
+				MinConnectTimeout: naming.RequestWait,
 			}),
 		},
 		Logger: zap.NewNop(), // what goes wrong is returned
@@ -152,7 +150,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	answer, err := client.Get(ctx, r.prefix, clientv3.WithPrefix(), clientv3.WithLimit(maxNodes))
 	if err != nil {

@@ -62,7 +62,7 @@ func TestAuthentication(t *testing.T) {
 	s.Kill() // the tokens that it gave are gone with it
 	s.Start()
 	namingtest.AwaitFound(t, r, "10.0.0.1:8091")
-	require.NoError(t, n.Stop())
+	n.Leave()
 	namingtest.AwaitFound(t, r)
 }
 

@@ -103,7 +103,7 @@ var errUnchanged = errors.New("the list does not change")
 
 // await looks at the list until it is as wanted.
 func (l *listing) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
-	for late := time.Now().Add(requestWait); ; {
+	for late := time.Now().Add(naming.RequestWait); ; {
 		mine, other, err := l.look(ctx, c)
 		switch {
 		case err != nil:

@@ -15,13 +15,13 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
+
+	"github.com/qiao-tx/qiao/client/naming"
 )
 
 const (
 	// rpcOffset is how far the port of the gRPC protocol is above that of the HTTP API.
 	rpcOffset = 1000
-	// requestWait bounds one request to Nacos, with the connection if there is none.
-	requestWait = 3 * time.Second
 	// pingAfter is how often Nacos is asked whether it is still there.
 	pingAfter = 5 * time.Second
 	// again is the pause before a question is repeated.
@@ -58,7 +58,7 @@ func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *lo
 	var err error
 	c.client, err = grpc.NewClient("passthrough:///"+s.rpc, grpc.WithTransportCredentials(secure),
 		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{})), grpc.WithDisableServiceConfig(),
-		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: requestWait}),
+		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: naming.RequestWait}),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 			if err == nil {
@@ -99,7 +99,7 @@ func (c *connection) ping() {
 
 // begin introduces this client. Nacos takes other requests a little later.
 func (c *connection) begin(ctx, lifetime context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	a, err := c.ask(ctx, "ServerCheckRequest", struct{}{}, "")
 	if err == nil {
@@ -210,7 +210,7 @@ func (a answer) refusal() error {
 // call asks Nacos, as the user of the configuration if there is one. Where no answer comes, or the member lets nobody log in,
 // the connection ends: the next one may be to another member.
 func (c *connection) call(ctx context.Context, kind string, question any) (answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	for renewed := false; ; {
 		var a answer

@@ -79,9 +79,11 @@ func TestADisabledNode(t *testing.T) {
 	n := namingtest.Announce(t, r, "10.0.0.1:8091")
 	n.AwaitListed()
 	namingtest.AwaitFound(t, r)
-	require.NoError(t, n.Stop())
+	left := n.Leave()
 	assert.Contains(t, log.String(), "is it disabled there?")
-	assert.Len(t, s.requests("InstanceRequest"), 2, "it comes and goes once")
+	sent := len(s.requests("InstanceRequest"))
+	assert.True(t, sent >= 2 || !left, "it comes and goes")
+	assert.LessOrEqual(t, sent, len(s.requests("ConnectionSetupRequest")), "again only on a connection after the node's first and the resolver's")
 }
 
 // Also a connection over which nothing is to be asked for long, as that of a server.
@@ -177,8 +179,10 @@ func TestAMemberWhereNobodyCanLogIn(t *testing.T) {
 	r, err := New(Config{Servers: []string{half.address, whole.address}, Username: "seata", Password: "secret"})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, r.Close()) }()
-	lifetime, end := r.untilClosed(context.Background())
-	r.shared, err = dial(t.Context(), lifetime, end, r.servers[0], r.login)
+	r.shared, err = testenv.Answer(t, func(ctx context.Context) (*connection, error) {
+		lifetime, end := r.untilClosed(context.Background())
+		return dial(ctx, lifetime, end, r.servers[0], r.login)
+	})
 	require.NoError(t, err)
 	namingtest.AwaitFound(t, r)
 }

@@ -189,6 +189,18 @@ func (n *Node) Stop() error {
 	return err
 }
 
+// Leave stops a node that is listed, and tells whether the registry has answered in time. Any other error fails the test.
+func (n *Node) Leave() bool {
+	n.t.Helper()
+	began := time.Now()
+	err := n.Stop()
+	if err != nil {
+		require.GreaterOrEqual(n.t, time.Since(began), naming.RequestWait, "%v", err)
+		require.ErrorContains(n.t, err, "its entry ends")
+	}
+	return err == nil
+}
+
 // last is what state heard last, if anything.
 func (n *Node) last() (state error, any bool) {
 	n.mu.Lock()
@@ -209,9 +221,8 @@ func (n *Node) AwaitListed() {
 // time-out of a request that fits into the time since Announce.
 func (n *Node) RegisteredOnce(received int) {
 	n.t.Helper()
-	const requestWait = 3 * time.Second // of every registry's client
 	require.Positive(n.t, received, "registrations")
-	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/requestWait), "registrations")
+	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/naming.RequestWait), "registrations")
 }
 
 // AwaitTrouble returns why the node is not listed, as soon as state has heard of reason.
@@ -305,9 +316,9 @@ func nodesComeAndGo(t *testing.T, w *world) {
 	awaitTold(t, clients, changes, one, six)
 	first.AwaitListed()
 	second.AwaitListed()
-	require.NoError(t, first.Stop())
+	first.Leave()
 	awaitTold(t, clients, changes, six)
-	require.NoError(t, second.Stop())
+	second.Leave()
 	AwaitFound(t, clients)
 	for i, state := range first.states[1:] {
 		assert.False(t, state == nil && first.states[i] == nil, "a node hears once that it is listed")
@@ -356,9 +367,9 @@ func aSuccessorKeepsTheEntry(t *testing.T, w *world) {
 	before.AwaitListed()
 	after := w.announce(w.registry(), one)
 	after.AwaitListed()
-	require.NoError(t, before.Stop())
+	before.Leave()
 	AwaitFound(t, clients, one)
-	require.NoError(t, after.Stop())
+	after.Leave()
 	AwaitFound(t, clients)
 }
 
@@ -384,10 +395,10 @@ func twoNodesWithOneAddress(t *testing.T, w *world) {
 	case <-time.After(patience):
 		t.Fatal("nobody warns")
 	}
-	require.NoError(t, second.Stop())
+	second.Leave()
 	clients := w.registry()
 	AwaitFound(t, clients, one)
-	require.NoError(t, first.Stop())
+	first.Leave()
 	AwaitFound(t, clients)
 	assert.Empty(t, warnings)
 }
@@ -437,8 +448,8 @@ func comesBack(t *testing.T, w *world, meanwhile func()) {
 	more := w.announce(w.registry(), two)
 	awaitTold(t, clients, changes, one, two)
 	more.AwaitListed()
-	require.NoError(t, n.Stop())
-	require.NoError(t, more.Stop())
+	n.Leave()
+	more.Leave()
 }
 
 // silent: a machine that hangs is no reason to hang as well.

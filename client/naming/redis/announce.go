@@ -56,7 +56,7 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 // write writes the key, and tells of another process that has written it since. A node that is new on the
 // list says so to who listens.
 func (l *listing) write(ctx context.Context, first bool) error {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	before, err := l.registry.client.SetArgs(ctx, l.key(), l.value, goredis.SetArgs{Get: true, TTL: lifetime}).Result()
 	lost := errors.Is(err, goredis.Nil)
@@ -81,7 +81,7 @@ func (l *listing) end(ctx context.Context) error {
 	if !l.listed {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), naming.RequestWait)
 	defer cancel()
 	removed, err := remove.Run(ctx, l.registry.client, []string{l.key()}, l.value).Int()
 	if err == nil && removed == 1 {

@@ -20,8 +20,6 @@ const (
 	// lifetime and refresh are those of Java's entries.
 	lifetime = 5 * time.Second
 	refresh  = 2 * time.Second
-	// requestWait bounds one request to Redis, with the connection if there is none.
-	requestWait = 3 * time.Second
 	// scanned is how many keys Redis looks at for one request of a SCAN.
 	scanned = 1000
 )
@@ -50,7 +48,7 @@ func New(cfg Config) (*Registry, error) {
 	channel := keyPrefix + cfg.Cluster
 	return &Registry{cfg: cfg, channel: channel, prefix: channel + "_", entries: naming.Entries{Logger: cfg.Logger, Of: "Redis " + channel}, client: goredis.NewClient(&goredis.Options{
 		Addr: cfg.Address, Username: cfg.Username, Password: cfg.Password, DB: cfg.Database, TLSConfig: cfg.TLS,
-		DialTimeout: requestWait, DialerRetries: 1, ReadTimeout: requestWait, WriteTimeout: requestWait,
+		DialTimeout: naming.RequestWait, DialerRetries: 1, ReadTimeout: naming.RequestWait, WriteTimeout: naming.RequestWait,
 		ContextTimeoutEnabled: true, Protocol: 2, DisableIdentity: true,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
 	})}, nil
@@ -79,7 +77,7 @@ func (r *Registry) wrap(what string, err error) error {
 // Resolve returns the nodes of the cluster, sorted. Entries that make no sense are left out, with a
 // warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	var entries []string
 	keys := r.client.Scan(ctx, 0, r.prefix+"*", scanned).Iterator()
@@ -112,7 +110,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	messages := r.client.Subscribe(ctx, r.channel)
 	defer messages.Close()
-	if _, err := messages.ReceiveTimeout(ctx, requestWait); err != nil {
+	if _, err := messages.ReceiveTimeout(ctx, naming.RequestWait); err != nil {
 		return false // Resolve says why
 	}
 	before, _ := r.Resolve(ctx)

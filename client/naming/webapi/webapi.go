@@ -24,12 +24,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/redial"
 )
 
-const (
-	// requestWait bounds one request, with the connection if there is none.
-	requestWait = 3 * time.Second
-	// maxAnswer caps an answer, in bytes.
-	maxAnswer = 16 << 20
-)
+// maxAnswer caps an answer, in bytes.
+const maxAnswer = 16 << 20
 
 // ErrClosed reports a Server that is closed.
 var ErrClosed = errors.New("the registry is closed")
@@ -125,7 +121,7 @@ func (s *Server) Ask(ctx context.Context, q Question, answer any) (http.Header, 
 		return nil, ErrClosed
 	default:
 	}
-	ctx, cancel := context.WithTimeout(ctx, q.Wait+requestWait)
+	ctx, cancel := context.WithTimeout(ctx, q.Wait+naming.RequestWait)
 	defer cancel()
 	go func() { // ends with the context
 		select {

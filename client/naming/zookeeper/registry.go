@@ -6,19 +6,14 @@ import (
 	"fmt"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/go-zookeeper/zk"
 
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-const (
-	// root is where Java Seata keeps its clusters.
-	root = "/registry/zk"
-	// requestWait bounds one request to ZooKeeper, with the connection if there is none.
-	requestWait = 3 * time.Second
-)
+// root is where Java Seata keeps its clusters.
+const root = "/registry/zk"
 
 // ErrClosed reports a Registry that is closed.
 var ErrClosed = errors.New("the ZooKeeper registry is closed")
@@ -104,14 +99,14 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	return conn, nil
 }
 
-// ask makes requests that take requestWait at most. The library waits for a server without end, so
+// ask makes requests that take naming.RequestWait at most. The library waits for a server without end, so
 // who waits too long gives up the connection, with all that waits there; the next use makes another.
 func (r *Registry) ask(ctx context.Context, what string, requests func(c *zk.Conn) error) error {
 	conn, err := r.connected()
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestWait)
+	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	answered := make(chan error, 1)
 	go func() {

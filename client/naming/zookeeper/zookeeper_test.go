@@ -34,7 +34,8 @@ var system = namingtest.System{
 		return zookeeper.New(zookeeper.Config{Servers: []string{address}, Cluster: cluster, SessionTimeout: 4 * time.Second, Logger: log})
 	},
 	Remove: func(t *testing.T, s namingtest.Server, cluster, node string) {
-		require.NoError(t, raw(t, s.Address()).Delete("/registry/zk/"+cluster+"/"+node, -1))
+		c := raw(t, s.Address()) // the entry is missing for a moment if its session has expired
+		require.Eventually(t, func() bool { return c.Delete("/registry/zk/"+cluster+"/"+node, -1) == nil }, time.Minute, 10*time.Millisecond)
 	},
 }
 
