@@ -123,6 +123,9 @@ func (p pgxPipe) execute(ctx context.Context, statement string) error {
 	return err
 }
 
+// unsent tells whether pgx has written nothing. It also calls a closed connection safe to retry when that broke while it waited for the answer.
+func unsent(err error) bool { return pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed) }
+
 // repeatable lets database/sql try another connection if this one was gone before.
 func repeatable(err error) error {
 	if err != nil && pgconn.SafeToRetry(err) {
@@ -163,7 +166,7 @@ func (p pgxPipe) commit(ctx context.Context, query string, args []any) (sent boo
 	batch.Queue("COMMIT")
 	results := p.SendBatch(ctx, &batch)
 	_, err = results.Exec()
-	if wrap.RefusedByPostgreSQL(err) || err != nil && pgconn.SafeToRetry(err) {
+	if wrap.RefusedByPostgreSQL(err) || unsent(err) {
 		_ = results.Close() // it repeats the error
 		return true, err, nil
 	}

@@ -3,6 +3,7 @@ package at_test
 import (
 	"bytes"
 	"context"
+	"database/sql/driver"
 	"io"
 	"net"
 	"sync/atomic"
@@ -18,17 +19,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
-// pooled is a connection through a pooler that loses its server after the next COMMIT, and says so in place of the answers.
+// pooled is a connection through a pooler that loses its server after the next COMMIT, and says so in place of the answers, or hangs up.
 type pooled struct {
 	net.Conn
-	loses *atomic.Bool
+	loses   *atomic.Bool
+	hangsUp bool
 	// committing: the server has got the COMMIT. While a long write is under way pgx reads, too.
 	committing atomic.Bool
 	told       bool // the client has been told
 }
 
 func (c *pooled) Write(p []byte) (int, error) {
-	if bytes.Contains(p, []byte("COMMIT")) && c.loses.Load() {
+	if bytes.Contains(bytes.ToUpper(p), []byte("COMMIT")) && c.loses.Load() {
 		c.committing.Store(true)
 	}
 	return c.Conn.Write(p)
@@ -49,21 +51,32 @@ func (c *pooled) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+	if c.hangsUp {
+		return 0, io.EOF
+	}
 	text, err := (&pgproto3.ErrorResponse{Severity: "FATAL", Code: "08P01", Message: "server conn crashed?"}).Encode(nil)
 	return copy(p, text), err
 }
 
 // The undo record and COMMIT are sent together. If the first answer is that the server is lost, both may have been carried out.
+// So they may without an answer, although pgx then calls its error safe to retry.
 func TestAPoolerLosesTheServer(t *testing.T) {
+	wrapped := func(c driver.Connector) driver.Connector { return &faulty{Connector: c} } // COMMIT is then sent by itself
+	t.Run("says so", func(t *testing.T) { losesTheServer(t, false, nil) })
+	t.Run("hangs up", func(t *testing.T) { losesTheServer(t, true, nil) })
+	t.Run("hangs up on a wrapped driver", func(t *testing.T) { losesTheServer(t, true, wrapped) })
+}
+
+func losesTheServer(t *testing.T, hangsUp bool, wrap func(driver.Connector) driver.Connector) {
 	cfg, err := pgx.ParseConfig(testenv.PostgreSQL(t) + "&default_query_exec_mode=exec")
 	require.NoError(t, err)
 	plain := stdlib.GetConnector(*cfg)
 	var loses atomic.Bool
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := new(net.Dialer).DialContext(ctx, network, address)
-		return &pooled{Conn: c, loses: &loses}, err
+		return &pooled{Conn: c, loses: &loses, hangsUp: hangsUp}, err
 	}
-	e := open(t, schema.PostgreSQL, stdlib.GetConnector(*cfg), plain, settings{asWritten: true}, stock)
+	e := open(t, schema.PostgreSQL, stdlib.GetConnector(*cfg), plain, settings{asWritten: true, wrap: wrap}, stock)
 	before := e.dump(allStock)
 	ctx, x := e.global()
 	loses.Store(true)

@@ -2,7 +2,6 @@ package at
 
 import (
 	"context"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"strconv"
@@ -95,13 +94,10 @@ func postgresMendable(err error) bool {
 }
 
 // postgresCommitFailed: the server refused, or answered a COMMIT with ROLLBACK
-// (pgx tells it by this text), or the driver wrote nothing.
+// (pgx tells it by this text), or the driver wrote nothing. driver.ErrBadConn does not tell
+// that: lib/pq returns it for a COMMIT without an answer.
 func postgresCommitFailed(err error) bool {
-	if wrap.RefusedByPostgreSQL(err) || errors.Is(err, driver.ErrBadConn) || strings.Contains(err.Error(), "commit unexpectedly resulted in rollback") {
-		return true
-	}
-	var safe interface{ SafeToRetry() bool }
-	return errors.As(err, &safe) && safe.SafeToRetry()
+	return wrap.RefusedByPostgreSQL(err) || unsent(err) || strings.Contains(err.Error(), "commit unexpectedly resulted in rollback")
 }
 
 // identifyPostgres looks for settings under which the parser would misread a

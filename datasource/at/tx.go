@@ -344,7 +344,7 @@ func (t *localTx) commit(ctx context.Context, register func(context.Context) (in
 			t.abandon()
 		}
 		t.conn.tx = nil
-		return err
+		return wrap.NotRepeatable(err) // it may have written what needs no entry
 	}
 	if t.xid == locksOnly {
 		return t.commitLocksOnly(ctx, register)
