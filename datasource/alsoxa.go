@@ -172,14 +172,17 @@ func keep(rows driver.Rows, done func() error) (driver.Rows, error) {
 }
 
 func (c *bothConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	s := &bothStmt{conn: c, query: query}
+	if c.branch != nil { // the session under AT does not see the branch's tables, and would wait for its locks
+		return s, nil
+	}
 	if c.elsewhere(ctx) { // AT need not know the statement
 		ctx = at.WithoutGlobalLocks(xid.NewContext(ctx, ""))
 	}
-	inner, err := c.Conn.PrepareContext(ctx, query)
-	if err != nil {
+	if err := s.underAT(ctx); err != nil {
 		return nil, err
 	}
-	return &bothStmt{inner.(fullStmt), c, query}, nil
+	return s, nil
 }
 
 // Lend gives f the driver's own connection, for wrap.Lend.
@@ -216,13 +219,49 @@ type fullStmt interface {
 
 // bothStmt is prepared under AT, and once more where it runs in a branch under XA.
 type bothStmt struct {
-	fullStmt
-	conn  *bothConn
-	query string
+	fullStmt // nil until it is prepared under AT
+	conn     *bothConn
+	query    string
+}
+
+// underAT prepares the statement under AT, unless it is.
+func (s *bothStmt) underAT(ctx context.Context) error {
+	if s.fullStmt != nil {
+		return nil
+	}
+	inner, err := s.conn.Conn.PrepareContext(ctx, s.query)
+	if err == nil {
+		s.fullStmt = inner.(fullStmt)
+	}
+	return err
+}
+
+func (s *bothStmt) Close() error {
+	if s.fullStmt == nil {
+		return nil
+	}
+	return s.fullStmt.Close()
+}
+
+func (s *bothStmt) NumInput() int {
+	if s.fullStmt == nil {
+		return -1
+	}
+	return s.fullStmt.NumInput()
+}
+
+func (s *bothStmt) CheckNamedValue(v *driver.NamedValue) error {
+	if s.fullStmt == nil {
+		return s.conn.CheckNamedValue(v)
+	}
+	return s.fullStmt.CheckNamedValue(v)
 }
 
 func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
 	if !s.conn.elsewhere(ctx) {
+		if err := s.underAT(ctx); err != nil {
+			return nil, err
+		}
 		return s.fullStmt.ExecContext(ctx, args)
 	}
 	own, done, err := s.prepare(ctx)
@@ -236,6 +275,9 @@ func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (d
 
 func (s *bothStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	if !s.conn.elsewhere(ctx) {
+		if err := s.underAT(ctx); err != nil {
+			return nil, err
+		}
 		return s.fullStmt.QueryContext(ctx, args)
 	}
 	own, done, err := s.prepare(ctx)

@@ -325,3 +325,43 @@ func TestScopesUnderXA(t *testing.T) {
 	s.exec(datasource.WithXA(t.Context()), "UPDATE item SET n = 16 WHERE id = 1") // outside of a global transaction
 	assert.Equal(t, 16, s.number("SELECT n FROM item WHERE id = 1"))
 }
+
+// The branch runs on a session of its own, which alone sees its table, and has its locks.
+func TestAStatementIsPreparedInItsBranchUnderXA(t *testing.T) {
+	s := openShop(t, "pgx", testenv.PostgreSQL(t))
+	ctx, end := s.begin()
+	tx, err := s.db.BeginTx(datasource.WithXA(ctx), nil)
+	require.NoError(t, err)
+	defer func() { _ = tx.Rollback() }() // after the commit it does nothing
+	_, err = tx.ExecContext(ctx, "CREATE TABLE fresh (n INT)")
+	require.NoError(t, err)
+	insert, err := tx.PrepareContext(ctx, "INSERT INTO fresh VALUES ($1)")
+	require.NoError(t, err)
+	_, err = insert.ExecContext(ctx, 7)
+	require.NoError(t, err)
+	require.NoError(t, tx.Commit())
+	end(true)
+	assert.Equal(t, 7, s.number("SELECT n FROM fresh"))
+}
+
+// database/sql keeps a statement with the connection on which a transaction has prepared it.
+func TestAStatementOfABranchUnderXAIsUsedUnderAT(t *testing.T) {
+	s := openShop(t, "pgx", testenv.PostgreSQL(t))
+	s.db.SetMaxIdleConns(0)
+	update, err := s.db.PrepareContext(t.Context(), "UPDATE item SET n = n + $1 WHERE id = $2")
+	require.NoError(t, err)
+	defer update.Close()
+	s.db.SetMaxIdleConns(1)
+	s.db.SetMaxOpenConns(1)
+	ctx, end := s.begin()
+	tx, err := s.db.BeginTx(datasource.WithXA(ctx), nil)
+	require.NoError(t, err)
+	_, err = tx.StmtContext(ctx, update).ExecContext(ctx, 5, 1)
+	require.NoError(t, err)
+	require.NoError(t, tx.Commit())
+	_, err = update.ExecContext(ctx, 5, 2)
+	require.NoError(t, err)
+	assert.Equal(t, 35, s.number("SELECT SUM(n) FROM item WHERE id < 3"), "under AT it is committed at once")
+	end(false)
+	assert.Equal(t, 30, s.number("SELECT SUM(n) FROM item WHERE id < 3"))
+}

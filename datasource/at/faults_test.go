@@ -7,6 +7,7 @@ import (
 	"errors"
 	"math"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -157,6 +158,24 @@ func TestBadConnectionsAreReplaced(t *testing.T) {
 	assert.Len(t, e.tc.branchesOf(x), 1)
 	e.tc.rollback(x)
 	assert.Equal(t, "1\n", e.dump("SELECT n FROM stock WHERE id = 1"))
+}
+
+// Each statement of a text commits by itself, so database/sql must not run the text again when a later one finds its connection gone.
+func TestATextOfStatementsIsNotRepeated(t *testing.T) {
+	var f *faulty
+	e := onSQLite(t, settings{wrap: func(c driver.Connector) driver.Connector { f = &faulty{Connector: c}; return f }}, stock...)
+	e.exec(t.Context(), "UPDATE stock SET n = 0")
+	var once sync.Once
+	f.executing = func(query string) {
+		if query == "COMMIT" {
+			once.Do(func() { f.badConns.Store(1) })
+		}
+	}
+	ctx, x := e.global()
+	_, err := e.db.ExecContext(ctx, "UPDATE stock SET n = n + 1 WHERE id = 1; UPDATE stock SET n = n + 1 WHERE id = 2")
+	require.ErrorContains(t, err, "bad connection")
+	assert.Equal(t, "1\n", e.dump("SELECT n FROM stock WHERE id = 1"))
+	e.tc.rollback(x)
 }
 
 // lastCounts is a connector like that of github.com/mattn/go-sqlite3, which answers for what stands behind the last semicolon.

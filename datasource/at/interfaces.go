@@ -21,8 +21,6 @@ var (
 	_ driver.Validator          = (*conn)(nil)
 	_ driver.NamedValueChecker  = (*conn)(nil)
 
-	_ driver.RowsNextResultSet = (*resultSets)(nil)
-
 	_ driver.Tx = boundTx{}
 
 	_ driver.Stmt              = (*stmt)(nil)

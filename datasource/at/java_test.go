@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/undo"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/rm"
@@ -64,22 +64,12 @@ func javaRecords(t *testing.T, file string) (ddl []string, records []javaRecord)
 // catalogue reads a table's schema.
 type catalogue struct{ *sql.DB }
 
-func (c catalogue) Query(ctx context.Context, query string, args ...any) (all [][]any, err error) {
+func (c catalogue) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	rows, err := c.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
 	}
-	defer rows.Close()
-	columns, err := rows.Columns()
-	for err == nil && rows.Next() {
-		row, into := make([]any, len(columns)), make([]any, len(columns))
-		for i := range row {
-			into[i] = &row[i]
-		}
-		err = rows.Scan(into...)
-		all = append(all, row)
-	}
-	return all, errors.Join(err, rows.Err())
+	return wrap.ScanAll(rows)
 }
 
 // A branch that a Java service changed can be rolled back by a Go service on

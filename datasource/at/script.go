@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 
@@ -118,9 +117,9 @@ func (c *conn) execScript(ctx context.Context, global string, script []part, err
 		})
 	}
 	all := func() (err error) {
-		for _, p := range script {
+		for i, p := range script {
 			if result, err = c.execOne(ctx, global, p.text, p.args); err != nil {
-				return err
+				return failedAt(i, err)
 			}
 		}
 		return nil
@@ -156,8 +155,8 @@ func (c *conn) queryScript(ctx context.Context, global string, script []part, er
 	if c.res.cfg.Dialect == schema.PostgreSQL {
 		return nil, sqlparse.Refuse("several statements in one text, run as a query, which PostgreSQL does not prepare", "use Exec, or run them one by one")
 	}
-	answer := &resultSets{KeptRows: &wrap.KeptRows{}}
-	for _, p := range script {
+	var sets []*wrap.KeptRows
+	for i, p := range script {
 		kept := &wrap.KeptRows{}
 		if changes(p.st.Kind) && !p.st.Returns {
 			_, err = c.execOne(ctx, global, p.text, p.args)
@@ -168,32 +167,21 @@ func (c *conn) queryScript(ctx context.Context, global string, script []part, er
 			}
 		}
 		if err != nil {
-			return nil, err
+			return nil, failedAt(i, err)
 		}
 		if c.res.cfg.Dialect == schema.SQLite {
-			answer.KeptRows = kept
+			sets = []*wrap.KeptRows{kept}
 		} else if len(kept.Columns()) > 0 {
-			answer.more = append(answer.more, kept)
+			sets = append(sets, kept)
 		}
 	}
-	if len(answer.more) > 0 {
-		_ = answer.NextResultSet() // there is one
-	}
-	return answer, nil
+	return wrap.Join(sets), nil
 }
 
-// resultSets are the rows of several statements.
-type resultSets struct {
-	*wrap.KeptRows
-	more []*wrap.KeptRows
-}
-
-func (r *resultSets) HasNextResultSet() bool { return len(r.more) > 0 }
-
-func (r *resultSets) NextResultSet() error {
-	if len(r.more) == 0 {
-		return io.EOF
+// failedAt returns the error of statement i of a text. Those before it may be committed, so database/sql must not run the text again.
+func failedAt(i int, err error) error {
+	if i > 0 {
+		return wrap.NotRepeatable(err)
 	}
-	r.KeptRows, r.more = r.more[0], r.more[1:]
-	return nil
+	return err
 }

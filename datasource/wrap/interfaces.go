@@ -5,6 +5,7 @@ import "database/sql/driver"
 // What database/sql looks for in rows.
 var (
 	_ driver.Rows                           = (*KeptRows)(nil)
+	_ driver.RowsNextResultSet              = (*KeptRows)(nil)
 	_ driver.RowsColumnTypeScanType         = (*KeptRows)(nil)
 	_ driver.RowsColumnTypeDatabaseTypeName = (*KeptRows)(nil)
 	_ driver.RowsColumnTypeLength           = (*KeptRows)(nil)

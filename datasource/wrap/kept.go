@@ -14,6 +14,8 @@ type KeptRows struct {
 	types []columnType
 	rows  [][]driver.Value
 	next  int
+	// more are the result sets after this one.
+	more []*KeptRows
 }
 
 // columnType is what a driver says of a result column.
@@ -44,6 +46,36 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 // Keep reads and closes rows. The last own columns are not for whoever gets the
 // rows: they come back as ours.
 func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
+	defer func() { err = Also(err, inner.Close()) }()
+	kept, ours, err = keepSet(inner, own)
+	for sets, ok := inner.(driver.RowsNextResultSet); ok && err == nil && sets.HasNextResultSet(); {
+		if err = sets.NextResultSet(); errors.Is(err, io.EOF) {
+			return kept, ours, nil
+		}
+		if err == nil {
+			var next *KeptRows
+			next, _, err = keepSet(inner, 0)
+			kept.more = append(kept.more, next)
+		}
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return kept, ours, nil
+}
+
+// Join returns rows with the result sets of all.
+func Join(all []*KeptRows) *KeptRows {
+	joined := &KeptRows{}
+	for _, r := range all {
+		joined.more = append(append(joined.more, r), r.more...)
+	}
+	_ = joined.NextResultSet() // without any it has no columns
+	return joined
+}
+
+// keepSet reads one result set.
+func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	described := &OwnedRows{Rows: inner}
 	names := inner.Columns()
 	width := len(names) - own
@@ -51,7 +83,6 @@ func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) 
 	for i := range width {
 		kept.types = append(kept.types, describe(described, i))
 	}
-	defer func() { err = Also(err, inner.Close()) }()
 	for {
 		values := make([]driver.Value, len(names))
 		switch err := inner.Next(values); {
@@ -83,6 +114,18 @@ func describe(r *OwnedRows, i int) (t columnType) {
 
 func (r *KeptRows) Columns() []string { return r.names }
 func (r *KeptRows) Close() error      { r.next = len(r.rows); return nil }
+
+func (r *KeptRows) HasNextResultSet() bool { return len(r.more) > 0 }
+
+func (r *KeptRows) NextResultSet() error {
+	if len(r.more) == 0 {
+		return io.EOF
+	}
+	more := r.more[1:]
+	*r = *r.more[0]
+	r.more = more
+	return nil
+}
 
 func (r *KeptRows) Next(dest []driver.Value) error {
 	if r.next >= len(r.rows) {

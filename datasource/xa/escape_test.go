@@ -77,6 +77,7 @@ func TestSeveralStatementsInOneQuery(t *testing.T) {
 				{"SELECT 1; UPDATE account SET balance = 7 WHERE id = 1", 1, false, "7 100 100"},
 				{"SELECT 1; COMMIT; UPDATE account SET balance = 7 WHERE id = 1", 0, true, "100 100 100"},
 				{"SELECT balance FROM account; SELECT 2;", 2, false, "100 100 100"},
+				{"UPDATE account SET balance = 7 WHERE id = 1; SELECT 1; SELECT 2", 2, false, "7 100 100"},
 			} {
 				for _, commit := range []bool{false, true} {
 					ctx, x := e.global()
