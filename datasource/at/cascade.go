@@ -29,6 +29,9 @@ type cascade struct {
 	// updates: the statement deletes no rows. Rows that are not found under their keys have got others from a foreign key. They get
 	// the old ones back when the rows to which they refer do, so those are restored first.
 	updates bool
+	// unrestorable says by table why a rollback could not restore its rows. That counts only if they do change: an ORM sets
+	// columns to the values that they have.
+	unrestorable map[string]string
 }
 
 // changing is a foreign key by which a change of the rows of from changes those of to.
@@ -130,7 +133,7 @@ func (t *localTx) cascade(ctx context.Context, table *schema.Table, st *sqlparse
 	if err := t.comeBack(ctx, first); err != nil {
 		return nil, err
 	}
-	c := &cascade{t: t, updates: first.columns != nil}
+	c := &cascade{t: t, updates: first.columns != nil, unrestorable: map[string]string{}}
 	seen := map[string]image.Image{first.id(): before}
 	for next := []referred{first}; len(next) > 0; next = next[1:] {
 		keys, err := referredBy(ctx, t.session(), t.dialect(), next[0])
@@ -150,7 +153,7 @@ func (t *localTx) cascade(ctx context.Context, table *schema.Table, st *sqlparse
 				c.nested = true
 			}
 			if found.columns != nil {
-				c.along = append(c.along, changing{next[0], found, key})
+				c.follow(changing{next[0], found, key})
 				c.itself = c.itself || found.table.FullName() == table.FullName()
 			}
 			if found.rows = fresh; len(fresh.Rows) == 0 {
@@ -201,6 +204,23 @@ func (r referred) id() string {
 		return r.table.FullName()
 	}
 	return r.table.FullName() + "\x00" + strings.Join(r.columns, "\x00")
+}
+
+// follow notes a foreign key that changes rows.
+func (c *cascade) follow(k changing) {
+	does, table := k.key.OnUpdate, k.to.table.FullName()
+	if k.from.columns == nil {
+		does = k.key.OnDelete
+	}
+	if does == schema.SetDefault && k.moves() {
+		c.unrestorable[table] = "SET DEFAULT gives them another primary key"
+	}
+	if c.updates && slices.ContainsFunc(c.along, func(other changing) bool {
+		return other.to.table.FullName() == table && (other.key.OnUpdate == schema.Cascade) != (does == schema.Cascade)
+	}) { // a rollback would find them neither as before nor as after
+		c.unrestorable[table] = "one key cascades while another takes their references away"
+	}
+	c.along = append(c.along, k)
 }
 
 // add keeps the rows, but for those of the statement itself.
@@ -290,6 +310,9 @@ func (c *cascade) record(ctx context.Context) error {
 		was, is, err := image.Altered(r.table, kept, after)
 		if err != nil {
 			return err
+		}
+		if why := c.unrestorable[r.table.FullName()]; why != "" && len(is.Rows)+len(gone.Rows) > 0 {
+			return sqlparse.Refuse("foreign keys change rows of table "+r.table.Name+", and "+why, "change or delete those rows first")
 		}
 		if len(is.Rows) > 0 {
 			if err := c.t.record(r.table, undo.Entry{Kind: sqlparse.Update, Before: was, After: is}); err != nil {

@@ -84,7 +84,7 @@ var works = []work{
 		}
 		return tx.Commit()
 	}},
-	{"replace", 2, 7, 1, 7, func(ctx context.Context, db *sql.DB) error {
+	{"replace", 2, 7, 1, 8, func(ctx context.Context, db *sql.DB) error {
 		_, err := db.ExecContext(ctx, "REPLACE INTO cost (id, name, n) VALUES (?, ?, ?)", 1, "one", 1)
 		return err
 	}},

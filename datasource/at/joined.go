@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"maps"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -30,7 +31,7 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 	if err != nil {
 		return nil, err
 	}
-	all, alone := &cascade{t: t}, true // rows of foreign keys are changed along with those chosen
+	all, alone := &cascade{t: t, unrestorable: map[string]string{}}, true // rows of foreign keys are changed along with those chosen
 	var each []*cascade
 	for i := range written {
 		w := &written[i]
@@ -49,6 +50,7 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 			return nil, err
 		}
 		all.updates = along.updates
+		maps.Copy(all.unrestorable, along.unrestorable)
 		each, alone = append(each, along), alone && len(along.rows) == 0 && !along.nested
 	}
 	if err := keepApart(written, each); err != nil {
@@ -75,7 +77,9 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 		err = t.recordJoined(ctx, written, all, affected, restricted)
 	}
 	for i := 0; i < len(each) && err == nil; i++ {
-		err = each[i].lockMoved(ctx)
+		if err = each[i].lockMoved(ctx); err == nil && st.Kind == sqlparse.Update {
+			err = t.recordUnchanged(written[i].table, written[i].rows) // the others have their entry already
+		}
 	}
 	if err != nil {
 		t.lost = err

@@ -190,6 +190,15 @@ func (t *localTx) record(table *schema.Table, e undo.Entry) error {
 	return t.room(table, image.Image{})
 }
 
+// recordUnchanged locks rows that a statement may have given the values that they had, with an entry that undoes nothing. These values
+// may be those of another global transaction, whose rollback would take them away.
+func (t *localTx) recordUnchanged(table *schema.Table, rows image.Image) error {
+	if len(rows.Rows) == 0 {
+		return nil
+	}
+	return t.record(table, undo.Entry{Kind: sqlparse.Update, Before: rows, After: rows})
+}
+
 // lockRows runs a SELECT … FOR UPDATE, and waits until no other global transaction holds the
 // rows. It asks for their keys afterwards: the SELECT might find more rows than a query before it, which
 // other transactions have added or ceased to lock in between.

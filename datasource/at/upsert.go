@@ -29,6 +29,8 @@ type meeting struct {
 	// loose says why the other parts are not known: some of the rows found may not be those that
 	// are met. It is nil if all parts are known.
 	loose error
+	// partial: the index has a condition, which the search disregards.
+	partial bool
 }
 
 // meetings lists where the rows of an INSERT may meet others. A row with NULL or a
@@ -49,7 +51,7 @@ func meetings(d schema.Dialect, table *schema.Table, st *sqlparse.Statement, arg
 				return nil, err
 			}
 			if len(m.values) > 0 {
-				m.row = i
+				m.row, m.partial = i, key.Where != ""
 				all = append(all, m)
 			}
 		}
@@ -205,13 +207,15 @@ type met struct {
 	image.Image
 	// rows tells which rows of the INSERT have found any, surely which of them meet one.
 	rows, surely map[int]bool
+	// hit are the rows that are certainly met.
+	hit image.Image
 }
 
 // meet reads and locks the rows that an INSERT meets. Each index is asked by a SELECT of its
 // own: one with OR might read, and lock, the whole table.
 func (t *localTx) meet(ctx context.Context, table *schema.Table, all []meeting) (found met, err error) {
 	d, columns := t.dialect(), image.Columns(table)
-	found = met{image.Image{Table: table.FullName()}, map[int]bool{}, map[int]bool{}}
+	found = met{Image: image.Image{Table: table.FullName()}, rows: map[int]bool{}, surely: map[int]bool{}}
 	for chunk := range slices.Chunk(all, meetingsPerQuery) {
 		parts := make([]string, len(chunk))
 		var args []any
@@ -244,6 +248,9 @@ func (t *localTx) meet(ctx context.Context, table *schema.Table, all []meeting) 
 			found.rows[m.row] = true
 			found.surely[m.row] = found.surely[m.row] || m.loose == nil
 			found.Rows = append(found.Rows, row)
+			if m.loose == nil && !m.partial {
+				found.hit.Rows = append(found.hit.Rows, row)
+			}
 		}
 	}
 	_, found.Image, err = image.Split(table, found.Image, image.Image{})
@@ -387,7 +394,7 @@ func (t *localTx) recordUpsert(ctx context.Context, table *schema.Table, st *sql
 	if st.Conflict != sqlparse.Skip && !st.Ignores && len(found.rows)+len(keyless.keys) < len(st.Rows) {
 		return fmt.Errorf("%w: table %s: %d rows were inserted or changed, %d are found by their unique values", ErrKeyUnknown, table.Name, len(st.Rows), len(found.rows))
 	}
-	changed, made, err := t.recordMet(ctx, table, st, before.Image, after)
+	changed, made, err := t.recordMet(ctx, table, st, before.Image, after, before.hit)
 	if err != nil {
 		return err
 	}
@@ -484,8 +491,8 @@ func (t *localTx) countUpsert(ctx context.Context, table *schema.Table, st *sqlp
 }
 
 // recordMet records what an INSERT did to the rows that it met, and its new rows. It
-// returns how many of them changed, and how many are new.
-func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlparse.Statement, before, after image.Image) (changed, made int, err error) {
+// returns how many of them changed, and how many are new. Those among hit are locked although they stay as they are.
+func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlparse.Statement, before, after, hit image.Image) (changed, made int, err error) {
 	none := image.Image{Table: table.FullName()}
 	shared, own, err := image.Split(table, after, before)
 	if err != nil {
@@ -498,6 +505,16 @@ func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlpar
 	gone := none
 	if st.Conflict != sqlparse.Skip {
 		if _, gone, err = image.Split(table, before, after); err != nil {
+			return 0, 0, err
+		}
+		_, same, err := image.Split(table, shared, is)
+		if err == nil {
+			same, _, err = image.Split(table, same, hit)
+		}
+		if err == nil {
+			err = t.recordUnchanged(table, same)
+		}
+		if err != nil {
 			return 0, 0, err
 		}
 	}
@@ -529,16 +546,29 @@ func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlpar
 			return 0, 0, err
 		}
 	}
+	var entries []undo.Entry
 	if len(is.Rows) > 0 && st.Conflict != sqlparse.Skip {
 		changed += len(is.Rows)
-		if err := t.record(table, undo.Entry{Kind: sqlparse.Update, Before: was, After: is}); err != nil {
-			return 0, 0, err
-		}
+		entries = append(entries, undo.Entry{Kind: sqlparse.Update, Before: was, After: is})
 	}
 	if len(own.Rows) > 0 {
-		err = t.record(table, undo.Entry{Kind: sqlparse.Insert, Before: none, After: own})
+		entries = append(entries, undo.Entry{Kind: sqlparse.Insert, Before: none, After: own})
+	}
+	if followsItself(table) { // a rollback, which begins at the end, deletes no row to which a changed one still refers
+		slices.Reverse(entries)
+	}
+	for i := 0; i < len(entries) && err == nil; i++ {
+		err = t.record(table, entries[i])
 	}
 	return changed, made, err
+}
+
+// followsItself tells whether rows of a table refer to others of it by their primary key, and are deleted or changed when those are deleted.
+func followsItself(table *schema.Table) bool {
+	return slices.ContainsFunc(table.References, func(k schema.Reference) bool {
+		return k.OnDelete != schema.NoAction && k.Table == table.Name && (k.Schema == "" || k.Schema == table.Schema) &&
+			!slices.ContainsFunc(k.To, func(column string) bool { return !table.IsKey(column) })
+	})
 }
 
 // stillReferred tells whether rows refer to those that a REPLACE has replaced: MySQL from 9.6 on keeps them, so a rollback must not
@@ -706,7 +736,7 @@ func (t *localTx) recordReturned(ctx context.Context, table *schema.Table, st *s
 	if err != nil || len(after.Rows) == 0 {
 		return err
 	}
-	_, made, err := t.recordMet(ctx, table, st, before, after)
+	_, made, err := t.recordMet(ctx, table, st, before, after, r.image)
 	if err == nil && made > len(r.image.Rows)-r.changed {
 		return fmt.Errorf("%w: table %s: the INSERT changed a row that it did not meet before", ErrRowsMoved, table.Name)
 	}

@@ -1,0 +1,63 @@
+package at_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+var withForeignKeys = settings{dsnSuffix: "&_pragma=foreign_keys(1)"}
+
+// The rollback cannot delete the new row while a row that the same statement has changed still refers to it.
+func TestAnUpsertMakesARowReferToANewOne(t *testing.T) {
+	onEachDatabase(t, withForeignKeys, family, func(t *testing.T, e *env) {
+		before := e.familyRows()
+		for table, column := range map[string]string{"category": "parent", "staff": "boss"} {
+			update := "ON CONFLICT (id) DO UPDATE SET " + column + " = excluded." + column
+			if e.dialect == schema.MySQL {
+				update = "ON DUPLICATE KEY UPDATE " + column + " = VALUES(" + column + ")"
+			}
+			ctx, x := e.global()
+			e.exec(ctx, "INSERT INTO "+table+" VALUES (10, NULL), (2, 10) "+update)
+			e.tc.rollback(x)
+			require.Equal(t, before, e.familyRows(), table)
+		}
+	})
+}
+
+// A rollback would bring the row back under its former key, and leave it under the new one.
+func TestADefaultInAPrimaryKeyIsRefused(t *testing.T) {
+	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY)", "INSERT INTO parent VALUES (0), (2)",
+		"CREATE TABLE child (item INTEGER NOT NULL, p INTEGER NOT NULL DEFAULT 0 REFERENCES parent (id) ON DELETE SET DEFAULT, PRIMARY KEY (item, p))",
+		"INSERT INTO child VALUES (7, 2)"}
+	for _, e := range []*env{openPostgres(t, settings{}, ddl), onSQLite(t, withForeignKeys, ddl...)} {
+		ctx, _ := e.global()
+		_, err := e.db.ExecContext(ctx, "DELETE FROM parent WHERE id = 2")
+		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
+		assert.Equal(t, "7|2\n", e.dump("SELECT item, p FROM child"))
+	}
+}
+
+// A rollback of the parent would take some of them back by itself, and the others would then look changed by somebody else.
+func TestRowsThatFollowAndRowsThatLoseTheirReference(t *testing.T) {
+	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY, code VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (1, 'a')",
+		"CREATE TABLE child (id INTEGER PRIMARY KEY, owner VARCHAR(9), watcher VARCHAR(9), " +
+			"FOREIGN KEY (owner) REFERENCES parent (code) ON UPDATE CASCADE, FOREIGN KEY (watcher) REFERENCES parent (code) ON UPDATE SET NULL)",
+		"INSERT INTO child VALUES (1, 'a', NULL), (2, NULL, 'a')"}
+	onEachDialect(t, withForeignKeys, ddl, func(t *testing.T, e *env) {
+		const change = "UPDATE parent SET code = 'b' WHERE id = 1"
+		before := e.dump("SELECT * FROM child ORDER BY id")
+		ctx, x := e.global()
+		e.exec(ctx, "UPDATE parent SET code = 'a' WHERE id = 1") // which changes none of them
+		_, err := e.db.ExecContext(ctx, change)
+		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
+		e.exec(ctx, "UPDATE child SET watcher = NULL WHERE watcher = 'a'") // as the error advises
+		e.exec(ctx, change)
+		e.tc.rollback(x)
+		assert.Equal(t, before, e.dump("SELECT * FROM child ORDER BY id"))
+	})
+}

@@ -1,0 +1,48 @@
+package at_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// The value that is there may be that of another global transaction, whose rollback would take it away.
+func TestWritingTheSameValueTakesTheLock(t *testing.T) {
+	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)",
+		"CREATE TABLE other (id INT PRIMARY KEY, n INT)", "INSERT INTO other VALUES (1, 5)"}
+	onEachDatabase(t, hurried, ddl, func(t *testing.T, e *env) {
+		first, x := e.global()
+		e.exec(first, "UPDATE account SET n = 5")
+		statements := []string{"INSERT INTO account VALUES (1, 5) ON CONFLICT (id) DO UPDATE SET n = excluded.n",
+			"UPDATE account SET n = other.n FROM other WHERE other.id = account.id"}
+		if e.dialect == schema.MySQL {
+			statements = []string{"INSERT INTO account VALUES (1, 5) ON DUPLICATE KEY UPDATE n = VALUES(n)",
+				"UPDATE account JOIN other ON other.id = account.id SET account.n = other.n"}
+		}
+		if e.dialect != schema.PostgreSQL {
+			statements = append(statements, "REPLACE INTO account VALUES (1, 5)")
+		}
+		for _, statement := range statements {
+			second, _ := e.global()
+			_, err := e.db.ExecContext(second, statement)
+			assert.ErrorIs(t, err, rm.ErrLockConflict, statement)
+		}
+		e.tc.rollback(x)
+	})
+}
+
+// The search for the rows that an upsert meets disregards the condition of an index.
+func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
+	ddl := []string{"CREATE TABLE address (id INT PRIMARY KEY, owner INT, main INT, city TEXT)", "CREATE UNIQUE INDEX one ON address (owner) WHERE main = 1",
+		"INSERT INTO address VALUES (1, 7, 0, 'a'), (2, 7, 0, 'b')"}
+	for _, e := range []*env{openPostgres(t, hurried, ddl), onSQLite(t, hurried, ddl...)} {
+		for _, id := range []string{"1", "2"} {
+			ctx, x := e.global()
+			defer e.tc.rollback(x)
+			e.exec(ctx, "INSERT INTO address VALUES ("+id+", 7, 0, 'x') ON CONFLICT (id) DO UPDATE SET city = excluded.city")
+		}
+	}
+}
