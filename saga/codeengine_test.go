@@ -252,6 +252,24 @@ func (s doubling) Write(ctx context.Context, b *machine.Batch) error {
 	return s.Store.Write(ctx, b)
 }
 
+// The second version has been delivered to a branch that has not run yet when the first branch asks for it.
+func TestBranchesAskForVersionsCrosswise(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Logger: quiet()})
+		flow := saga.Code("order", "1", func(c *saga.Context, _ int) (sum int, err error) {
+			g := c.Group()
+			g.Go(func(c *saga.Context) error { sum = c.Version("gift", 0, 1) + c.Version("card", 0, 2); return nil })
+			g.Go(func(c *saga.Context) error { c.Version("card", 0, 2); return nil })
+			err = g.Wait()
+			return sum, err
+		})
+		require.NoError(t, e.Register(t.Context(), flow))
+		sum, err := flow.Run(t.Context(), e, 0, saga.StartOptions{})
+		require.NoError(t, err)
+		assert.Equal(t, 3, sum)
+	})
+}
+
 func TestBranchesAskForOneVersion(t *testing.T) {
 	for name, store := range map[string]sagalog.Store{"logged once": sagalog.NewMemory(), "logged twice": doubling{sagalog.NewMemory()}} {
 		t.Run(name, func(t *testing.T) {

@@ -139,3 +139,18 @@ func TestTheReasonNamesTheStateThatIsNotUndone(t *testing.T) {
 	_, err = tc.orders.Rollback(t.Context(), rm.Branch{XID: s.ID, ID: -1, Type: protocol.TypeSaga})
 	require.ErrorContains(t, err, "A could not be undone: no money")
 }
+
+// Else the coordinator would repeat its order for ever.
+func TestASagaInDoubtWithNothingToUndoIsRolledBack(t *testing.T) {
+	tc := new(absent)
+	e := openEngine(t, saga.Config{Store: sagalog.NewMemory(), Coordinator: tc, Logger: quiet()})
+	require.NoError(t, e.Func("s", "look", func() bool { return false }))
+	define(t, e, `{"Name": "look", "StartState": "A", "States": {
+	  "A": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "look", "Status": {"#root == false": "UN"}}}}`)
+	s, err := e.Start(t.Context(), "look", nil, saga.StartOptions{})
+	require.NoError(t, err)
+	require.EqualValues(t, "UN", s.Status)
+	status, err := tc.orders.Rollback(t.Context(), rm.Branch{XID: s.ID, ID: protocol.WholeSaga, Type: protocol.TypeSaga})
+	require.NoError(t, err)
+	require.Equal(t, protocol.BranchPhaseTwoRollbacked, status)
+}

@@ -29,10 +29,23 @@ func (r resource) BranchType() protocol.BranchType { return protocol.TypeSaga }
 func (r resource) Closed() bool { return r.e.driver.Closed() }
 
 func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	saga, err := r.e.forward(ctx, b.XID, b.ID)
-	switch {
-	case errors.Is(err, sagalog.ErrNotFound): // it never began
+	_, d, err := r.e.driver.Load(ctx, b.XID)
+	if errors.Is(err, sagalog.ErrNotFound) { // it never began
 		return protocol.BranchPhaseTwoCommitted, nil
+	}
+	if err != nil {
+		return protocol.BranchPhaseTwoCommitFailedRetryable, err
+	}
+	var saga *Saga
+	switch {
+	case b.ID == protocol.WholeSaga:
+		saga, err = r.e.Forward(ctx, b.XID, nil)
+	case d.Type == sagalog.Code:
+		err = fmt.Errorf("saga %s: %w: a saga in code cannot go on without the result of a step", b.XID, machine.ErrDenied)
+	default: // a person has done the step of this branch by hand
+		saga, err = r.e.states.ForwardExcept(ctx, b.XID, strconv.FormatInt(b.ID, 10))
+	}
+	switch {
 	case !isLogged(saga, err):
 		return protocol.BranchPhaseTwoCommitFailedRetryable, err
 	case saga.Compensation == machine.Succeeded:
@@ -81,6 +94,8 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case saga.Compensation == "" && saga.Status == machine.Succeeded: // the coordinator orders a commit then, and hears of the end
 		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
+	case saga.Compensation == "" && !saga.Running && err == nil: // it has nothing to undo
+		return protocol.BranchPhaseTwoRollbacked, nil
 	}
 	return protocol.BranchPhaseTwoRollbackFailedRetryable, because(err, saga)
 }
@@ -89,21 +104,6 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 // coordinator that hears of an end does not ask again.
 func isLogged(s *Saga, err error) bool {
 	return s != nil && (err == nil || errors.Is(err, driver.ErrFault))
-}
-
-// forward continues a saga, after the step of the branch done, which a person has done by hand, unless that is protocol.WholeSaga.
-func (e *Engine) forward(ctx context.Context, id string, done int64) (*Saga, error) {
-	if done == protocol.WholeSaga {
-		return e.Forward(ctx, id, nil)
-	}
-	_, d, err := e.driver.Load(ctx, id)
-	if err == nil && d.Type == sagalog.Code {
-		err = fmt.Errorf("saga %s: %w: a saga in code cannot go on without the result of a step", id, machine.ErrDenied)
-	}
-	if err != nil {
-		return nil, err
-	}
-	return e.states.ForwardExcept(ctx, id, strconv.FormatInt(done, 10))
 }
 
 // because is err, or why a saga has not come to its end.

@@ -249,6 +249,8 @@ func (c *Context) Version(change string, oldest, newest int) int {
 	path := "version " + change
 	switch {
 	case known:
+	case r.all[path] != nil && r.open[path] == nil: // it was delivered to a branch that has not run since
+		n, _ = value[int](c, r.all[path].row)
 	case r.h.Has(path) || !r.h.Behind() && !r.undoing:
 		cmd := &command{place: history.Place{Path: path, Kind: history.Version, Name: change}, value: fmt.Sprint(newest)}
 		n, _ = value[int](c, c.do(cmd))

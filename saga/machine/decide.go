@@ -116,6 +116,9 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	if i.Status != "" && i.Status != Running {
 		return false
 	}
+	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.wentOn && (len(rows) > 0 || cannot != nil) { // Forward has done more since
+		i.Compensation = Failed
+	}
 	i.Status = x.fromRows(f)
 	if !failed || i.Status != Succeeded {
 		return true

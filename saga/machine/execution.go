@@ -48,7 +48,8 @@ const (
 	VarSubStatus     = "_sub_statemachine_execution_status_"
 	VarSubChanged    = "_sub_statemachine_has_changed_data_" // ours
 	VarLoopResult    = "loopResult"
-	VarElements      = "_loop_elements_" // ours: by row
+	VarElements      = "_loop_elements_"   // ours: by row
+	varUnfinished    = "_loop_unfinished_" // ours: the name of its state
 	varInstances     = "nrOfInstances"
 	varActive        = "nrOfActiveInstances"
 	varCompleted     = "nrOfCompletedInstances"
@@ -76,6 +77,8 @@ type Execution struct {
 	tasks map[*Row]*task
 	// asyncs is how many of them nobody waits for, except the end.
 	asyncs int
+	// passed counts the asynchronous states of this step.
+	passed int
 	// failure is the last error of a task.
 	failure *Failure
 	loop    *loop
@@ -87,6 +90,8 @@ type Execution struct {
 	// snapshot: the rows alone no longer give the variables back.
 	snapshot     bool
 	cameFromFail bool
+	// wentOn: a state has begun since the instance last ended.
+	wentOn bool
 	// last ends the instance, or begins to undo it, as soon as no asynchronous call is under way.
 	last  func()
 	ended bool
@@ -140,7 +145,7 @@ func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 
 // open begins a step at the time now.
 func (x *Execution) open(now time.Time) {
-	x.now, x.step = now.UTC().Truncate(time.Millisecond), Step{}
+	x.now, x.step, x.passed = now.UTC().Truncate(time.Millisecond), Step{}, 0
 }
 
 // close hands the step out.
@@ -252,6 +257,9 @@ func (x *Execution) afterAsyncs(f func()) {
 
 // leave gives up what waits for the calls under way, such as a loop: only the end does.
 func (x *Execution) leave() {
+	if x.loop != nil {
+		x.noteUnfinished(x.loop)
+	}
 	x.loop, x.asyncs = nil, len(x.tasks)
 	for _, t := range x.tasks {
 		t.async = true

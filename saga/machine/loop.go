@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"reflect"
@@ -83,24 +84,39 @@ func (x *Execution) reloadLoop(l *loop) {
 // start: a machine may come to a loop several times.
 func (x *Execution) visit(name string) (rows []*Row) {
 	repeated := map[string]string{} // the rows that those of the visit repeat, by name
+	begun := 0                      // how many of the rows reach back to a first element
 	for _, r := range slices.Backward(x.Rows) {
-		if s := x.program.states[stateName(r)]; r.IsCompensation() || s != nil && s.Async {
+		of, element := r.State()
+		if s := x.program.states[of]; r.IsCompensation() || element < 0 && s != nil && s.Async {
 			continue
 		}
-		before, seen := repeated[r.Name]
-		if stateName(r) != name || seen && before != r.ID {
+		if of != name && len(rows) == 0 { // it came after the visit
+			continue
+		}
+		if of != name {
+			break
+		}
+		if before, seen := repeated[r.Name]; seen && before != r.ID {
+			rows = rows[:cmp.Or(begun, len(rows))] // a visit came directly before this one
 			break
 		}
 		repeated[r.Name] = r.RetriedFor
-		rows = append(rows, r)
+		if rows = append(rows, r); element <= 0 {
+			begun = len(rows)
+		}
 	}
 	slices.Reverse(rows)
 	return rows
 }
 
-func stateName(r *Row) string {
-	name, _ := r.State()
-	return name
+// noteUnfinished notes for Forward that the saga ends in a loop of which some elements have run and others could not begin: no row shows it.
+func (x *Execution) noteUnfinished(l *loop) {
+	for _, run := range l.runs {
+		if slices.Contains(x.Rows, run.row) {
+			x.vars[varUnfinished] = l.state.Name
+			return
+		}
+	}
 }
 
 // loopNext begins as many runs as may be under way, and ends the loop when none is.
@@ -217,6 +233,9 @@ func (x *Execution) endLoop() {
 		x.failure = failure
 		x.next(route)
 	case l.failed && failure != nil:
+		if slices.ContainsFunc(slices.Collect(maps.Values(l.runs)), func(run *iteration) bool { return run.row == nil }) {
+			x.noteUnfinished(l)
+		}
 		x.fail(failure, false)
 	default:
 		x.next(l.state.Next)
@@ -241,13 +260,13 @@ func (x *Execution) keepElements(l *loop) {
 }
 
 // forAnotherItem tells whether a run in doubt belongs to an earlier visit of the loop, in which element n was another item. A new run is then no
-// repetition of it: the service would drop it as a duplicate, or the earlier one would never be undone.
+// repetition of it: the service would drop it as a duplicate, or the earlier one would never be undone. Nor is a new inner machine one.
 func (x *Execution) forAnotherItem(r *Row, n int) bool {
 	if x.loop.runs[n] != nil || r.Status != Unknown || r.Compensation == Succeeded {
 		return false
 	}
 	item, _ := x.elementOf(r, x.loop.state, n)
-	return !reflect.DeepEqual(item, x.loop.items[n])
+	return r.Type == statelang.SubStateMachine || !reflect.DeepEqual(item, x.loop.items[n])
 }
 
 func loopOutput(s *state, run *iteration) map[string]any {

@@ -29,6 +29,9 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		return Step{}, fmt.Errorf("forward %s: %w: it is %s", i.ID, ErrDenied, i.Status)
 	}
 	last, err := x.lastForward(child)
+	if r := x.lastRun(); skip && r != nil && r.Type == statelang.SubStateMachine && r.Status == Failed { // also one that has undone itself
+		last, err = r, nil
+	}
 	if err != nil {
 		return Step{}, err
 	}
@@ -41,14 +44,19 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		last = x.unsuccessful(name, last)
 	}
 	done := last.Status == Succeeded || s.decidedByHand(last)
-	if done && s.Next == "" {
+	if !skip && last.Status == Succeeded && x.vars[varUnfinished] == name {
+		done = false
+	}
+	if done && s.Next == "" && i.Status != Running {
 		return Step{}, ErrDone
 	}
 	x.restart(now, Forwarding, params)
+	delete(x.vars, varUnfinished)
 	i.Status, i.Failure = Running, nil
 	if !skip && !done {
 		x.retried[name] = last
 		last.Superseded = element < 0
+		x.resumeAsyncs()
 		x.inLoop = element >= 0
 		x.begin(s)
 		x.inLoop = false
@@ -61,6 +69,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 			}
 		}
 	}
+	x.resumeAsyncs()
 	x.next(s.Next)
 	return x.close(), nil
 }
@@ -127,7 +136,7 @@ func (x *Execution) unsuccessful(name string, last *Row) *Row {
 // Compensate undoes what an instance did. params replace variables.
 func (x *Execution) Compensate(now time.Time, params map[string]any) (Step, error) {
 	i := x.Instance
-	if i.Compensation == Succeeded {
+	if i.Compensation == Succeeded && i.Status != Running { // else Forward has taken it up since
 		return Step{}, ErrDone
 	}
 	x.restart(now, Compensating, params)
@@ -153,7 +162,7 @@ func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 // failedUndo is the last compensation of a run, if that has failed.
 func (x *Execution) failedUndo(id string) *Row {
 	for _, r := range slices.Backward(x.Rows) {
-		if r.IsCompensation() && x.Origin(x.row(r.CompensatedFor)).ID == id {
+		if undone := x.row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id { // nil: its state is not logged
 			if r.Finished() && r.Status != Succeeded {
 				return r
 			}

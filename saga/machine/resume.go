@@ -60,11 +60,9 @@ func (x *Execution) replay() error {
 		if r.Output == nil || !r.Finished() {
 			continue
 		}
-		values, err := outputs(s, r.Output)
-		if err != nil {
-			return fmt.Errorf("instance %s: state %s: Output: %w", x.Instance.ID, r.Name, err)
+		if values, err := outputs(s, r.Output); err == nil { // else the saga ended there, without them
+			assign(x.vars, values)
 		}
-		assign(x.vars, values)
 	}
 	return nil
 }
@@ -74,6 +72,7 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.open(now)
 	x.mode = mode
 	i := x.Instance
+	x.wentOn = i.Status == Running
 	assign(x.vars, params)
 	if len(params) > 0 {
 		x.snapshot = true
@@ -138,14 +137,21 @@ func (x *Execution) resumeUndo() {
 }
 
 func (x *Execution) resumeForward() {
-	for i := len(x.Rows) - 1; i >= 0; i-- {
-		r := x.Rows[i]
-		if !r.IsCompensation() && !r.Superseded {
-			x.continueAfter(r)
-			return
-		}
+	if r := x.lastRun(); r != nil {
+		x.continueAfter(r)
+		return
 	}
 	x.enter(x.program.Machine.StartState)
+}
+
+// lastRun returns the last row that is no compensation and was not repeated, or nil.
+func (x *Execution) lastRun() *Row {
+	for _, r := range slices.Backward(x.Rows) {
+		if !r.IsCompensation() && !r.Superseded {
+			return r
+		}
+	}
+	return nil
 }
 
 // continueAfter goes on from the last row of the log.

@@ -59,7 +59,7 @@ func (x *Execution) launch(t *task) *Failure {
 	if r.BusinessKey != "" && t.element < 0 {
 		x.vars[s.Name+VarBusinessKey] = r.BusinessKey
 	}
-	call.Row, t.row = r, r
+	call.Row, t.row, x.wentOn = r, r, true
 	x.tasks[r] = t
 	x.step.Calls = append(x.step.Calls, call)
 	if s.Type == statelang.ServiceTask && s.Async && x.undo == nil && t.element < 0 {
@@ -169,7 +169,10 @@ func (x *Execution) record(t *task, r *Row) *Row {
 // reused returns the row to use again, if the machine keeps one row for all runs.
 func (x *Execution) reused(s *state, r *Row) *Row {
 	m := x.program.Machine
+	_, element := r.State()
 	switch {
+	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil: // the rows of a loop's visit follow each other, so that a crash finds them
+		return nil
 	case r.RetriedFor != "" && x.row(r.RetriedFor).Compensation != Succeeded && decided(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
 		return x.row(r.RetriedFor)
 	case r.CompensatedFor != "" && decided(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate):
@@ -216,6 +219,10 @@ func (x *Execution) lastNamed(name string) *Row {
 // goOn leaves an asynchronous service to itself and runs what comes after.
 func (x *Execution) goOn(t *task) {
 	x.asyncs++
+	if x.passed++; x.passed > len(x.program.states) { // no variable has changed meanwhile
+		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
+		return
+	}
 	x.next(t.state.Next)
 }
 

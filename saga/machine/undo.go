@@ -44,16 +44,23 @@ func (x *Execution) compensate(trigger string) {
 }
 
 func (x *Execution) beginUndo(trigger string) {
+	i := x.Instance
+	stopped := trigger == nameOfSomeone && i.Status == Running // after a crash
 	rows, f := x.ToCompensate()
 	if f != nil {
+		if stopped { // so that the failure is that of the compensation
+			i.Status = Unknown
+		}
 		x.fail(f, true)
 		return
 	}
 	if len(rows) == 0 {
+		if stopped {
+			x.failure = fault("the saga was stopped before its end")
+		}
 		x.end()
 		return
 	}
-	i := x.Instance
 	if x.failure != nil {
 		i.Failure, x.failure = x.failure, nil
 	}
