@@ -170,6 +170,17 @@ func TestShare(t *testing.T) {
 	assert.ErrorContains(t, action.Share(ctx, map[string]any{"actionName": 1}), "actionName")
 }
 
+// The coordinator forgets the branches of a saga when that ends, without orders.
+func TestAStepOfASagaHasNoBranch(t *testing.T) {
+	step := xid.WithBranchType(xid.NewContext(t.Context(), "tc:8091:1"), xid.TypeSaga)
+	for _, kind := range []protocol.BranchType{protocol.TypeTCC, protocol.TypeSagaAnnotation} {
+		_, err := action.Register(step, &reporter{}, kind, action.Environment{Action: "book"}, order{})
+		require.ErrorContains(t, err, "tm.RequiresNew")
+		_, err = action.Register(xid.NewContext(step, "tc:8091:2"), &reporter{}, kind, action.Environment{Action: "book"}, order{})
+		require.NoError(t, err)
+	}
+}
+
 var errAway = errors.New("the database is away")
 
 func TestRepetition(t *testing.T) {

@@ -29,12 +29,18 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) {
 	return b, ok
 }
 
+var errInSaga = errors.New("a step of a saga cannot have a branch, as nothing would confirm or undo it: " +
+	"make the call in a transaction of its own (tm.RequiresNew), and undo it in the step's compensation")
+
 // Register registers a branch of the transaction that ctx carries, and returns
 // the context for its phase one.
 func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
 	b := rm.Branch{XID: xid.FromContext(ctx), Type: kind, ResourceID: env.Action}
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
+	}
+	if xid.BranchType(ctx) == xid.TypeSaga {
+		return ctx, errInSaga
 	}
 	data, err := Encode(env, arg)
 	if err != nil {

@@ -314,12 +314,13 @@ func TestEndlessMovesEnd(t *testing.T) {
 	})
 }
 
-// A saga's client may end it, or turn it round, while the decision that orders
+// A saga's client may end it while the decision that orders
 // its application waits in the same fold: that order must not leave.
 func TestAFoldOrdersOnlyWhatItEndsWith(t *testing.T) {
 	for reported, orders := range map[protocol.GlobalStatus]int{
-		protocol.StatusCommitted:        0,
-		protocol.StatusCommitRetrying:   0,
+		protocol.StatusRollbacked:       0,
+		protocol.StatusCommitted:        1, // comes too late
+		protocol.StatusCommitRetrying:   1,
 		protocol.StatusRollbackRetrying: 1, // the rollback goes on
 		protocol.StatusBegin:            1, // is refused and changes nothing
 	} {
@@ -334,7 +335,7 @@ func TestAFoldOrdersOnlyWhatItEndsWith(t *testing.T) {
 			b.store.open()
 			synctest.Wait()
 			require.Len(t, b.rms.taken(), orders, "%s", reported)
-			if reported == protocol.StatusCommitted {
+			if reported == protocol.StatusRollbacked {
 				require.Equal(t, reported, rollback.message().(*protocol.GlobalRollbackResult).Status)
 			}
 		})

@@ -66,6 +66,9 @@ var (
 	sharesLate = &condition{"phase one shares data that the ordered rollback would not know", func(st *step) bool {
 		return st.event.(Report).Shares
 	}}
+	sharesAfterRollback = &condition{"phase one shares data, and a rollback was ordered", func(st *step) bool {
+		return sharesLate.holds(st) && !Commits(st.s)
+	}}
 	unknownBranch = &condition{"the branch does not exist", func(st *step) bool {
 		return st.s.Branch(st.event.(Report).BranchID) == nil
 	}}
@@ -112,9 +115,11 @@ var (
 	reportsRollbackRetry = reported("RollbackRetrying, TimeoutRollbackRetrying or UnKnown",
 		protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbackRetrying, protocol.StatusUnKnown)
 	reportsCommitRetry = reported("CommitRetrying", protocol.StatusCommitRetrying)
-	// A step that was under way when somebody had the saga rolled back ends like this.
-	reportsTooLate = &condition{"the saga is being undone, and the reported status is CommitRetrying", func(st *step) bool {
-		return isSaga(st.s) && st.s.Global.Status == protocol.StatusRollbackRetrying && reportsCommitRetry.holds(st)
+	// A step that was under way when somebody had the saga rolled back ends like this. An engine undoes the saga when the order arrives.
+	reportsTooLate = &condition{"the saga is being undone, and the reported status is Committed or CommitRetrying", func(st *step) bool {
+		s := st.s.Global.Status
+		undone := s == protocol.StatusRollbacking || s == protocol.StatusRollbackRetrying || s == protocol.StatusRollbackFailed && IsStopped(st.s)
+		return undone && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
 	}}
 	reportsFailure = reported("CommitFailed, RollbackFailed or TimeoutRollbackFailed", phases[parked]...)
 )

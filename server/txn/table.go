@@ -83,6 +83,7 @@ var table = [...][]transition{
 		{on: onRegister, when: noStep, do: []action{refuseDecided}},
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
+		{on: onReport, when: sharesAfterRollback, do: []action{refuseShared}},
 		{on: onAnswers, do: []action{settle}}, // as for a finished one
 		{on: onTick, when: foreign, do: []action{setAside}},
 		{on: onTick},
@@ -119,10 +120,10 @@ var reports = []transition{
 // every phase (SagaCore.doGlobalReport).
 var sagaReports = []transition{
 	{on: onSagaReport, when: notSaga, do: []action{reply}},
+	{on: onSagaReport, when: reportsTooLate, do: []action{reply}},
 	{on: onSagaReport, when: reportsCommitted, do: []action{finish(protocol.StatusCommitted), replyAfter}},
 	{on: onSagaReport, when: reportsRollbacked, do: []action{finish(protocol.StatusRollbacked), replyAfter}},
 	{on: onSagaReport, when: reportsRollbackRetry, do: []action{become(protocol.StatusRollbackRetrying), later, replyAfter}},
-	{on: onSagaReport, when: reportsTooLate, do: []action{reply}},
 	{on: onSagaReport, when: reportsCommitRetry, do: []action{become(protocol.StatusCommitRetrying), later, replyAfter}},
 	{on: onSagaReport, when: reportsFailure, do: []action{parkAsReported, replyAfter}},
 	{on: onSagaReport, do: []action{refuseReport}},

@@ -88,7 +88,8 @@ func (x *transcript) event() Event {
 	case "register":
 		return x.register()
 	case "report":
-		return Report{BranchID: int64(x.number("branch", 0)), Status: x.branchStatus(x.text("status", "")), ApplicationData: x.text("data", "")}
+		return Report{BranchID: int64(x.number("branch", 0)), Status: x.branchStatus(x.text("status", "")), ApplicationData: x.text("data", ""),
+			Shares: x.d.HasArg("shares")}
 	case "commit":
 		return Commit{}
 	case "rollback":
