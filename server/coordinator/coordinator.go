@@ -152,7 +152,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 		return nil, fmt.Errorf("coordinator: read the last id from the store: %w", err)
 	}
 	c := &Coordinator{
-		cfg: cfg, ids: newIDs(cfg.Worker, cfg.Clock(), last),
+		cfg: cfg, ids: newIDs(cfg.Worker, cfg.Clock, last),
 		seed: maphash.MakeSeed(), closing: make(chan struct{}),
 	}
 	for i := range c.lanes {

@@ -47,15 +47,15 @@ func closedStore(t *testing.T) storage.Store {
 // A new id is above all that any node stored, whatever the clock says (I8).
 func TestIDsAreNotReused(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
-	g := newIDs(func() int { return 3 }, now, 0)
+	g := newIDs(func() int { return 3 }, at(now), 0)
 	first := g.next()
 	assert.EqualValues(t, 3, first>>storage.SequenceBits)
 	second := g.next()
 	assert.Greater(t, second, first)
 
-	setBack := newIDs(func() int { return 3 }, now.Add(-time.Hour), second)
+	setBack := newIDs(func() int { return 3 }, at(now.Add(-time.Hour)), second)
 	assert.Greater(t, setBack.next(), second)
-	other := newIDs(func() int { return 1 }, now.Add(-time.Hour), second)
+	other := newIDs(func() int { return 1 }, at(now.Add(-time.Hour)), second)
 	assert.Equal(t, second, storage.LaterID(second, other.next()-1), "the latest of another node counts as well")
 
 	var mu sync.Mutex
@@ -241,4 +241,16 @@ func TestAClockThatIsSetBackDelaysNoDecision(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, protocol.StatusRollbacked, b.status(xid))
 	})
+}
+
+// at is a clock that stands still.
+func at(now time.Time) func() time.Time { return func() time.Time { return now } }
+
+// A node on a shared store takes another worker id when it has lost its own.
+func TestIDsOfAWorkerThatAnotherNodeWas(t *testing.T) {
+	now, worker := time.Now(), 0
+	g := newIDs(func() int { return worker }, func() time.Time { return now }, 0)
+	used := newIDs(func() int { return 1 }, at(now.Add(time.Second)), 0).next()
+	now, worker = now.Add(time.Minute), 1
+	require.Greater(t, g.next(), used)
 }

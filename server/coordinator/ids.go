@@ -20,8 +20,10 @@ const (
 
 // ids makes transaction and branch ids that were never used before.
 type ids struct {
-	worker  func() int
-	counter atomic.Int64
+	worker func() int
+	clock  func() time.Time
+	// was is the worker id of the latest id.
+	was, counter atomic.Int64
 	// reserved is a sequence above which every later coordinator begins.
 	reserved  atomic.Int64
 	reserving atomic.Bool
@@ -29,18 +31,26 @@ type ids struct {
 
 // newIDs starts above last, the latest id that was ever stored by any node: an
 // id leaves the node only after it is stored or reserved, so no clock set back can repeat one.
-func newIDs(worker func() int, now time.Time, last int64) *ids {
-	g := &ids{worker: worker}
-	g.counter.Store(max(storage.SequenceAt(now), last&sequenceMask))
+func newIDs(worker func() int, clock func() time.Time, last int64) *ids {
+	g := &ids{worker: worker, clock: clock}
+	g.was.Store(int64(worker()))
+	g.counter.Store(max(storage.SequenceAt(clock()), last&sequenceMask))
 	return g
 }
 
 func (g *ids) next() int64 {
+	worker := int64(g.worker())
+	if worker != g.was.Load() { // a node that had this worker id may have started later, and so with higher sequences
+		for now, n := storage.SequenceAt(g.clock()), g.counter.Load(); n < now && !g.counter.CompareAndSwap(n, now); {
+			n = g.counter.Load()
+		}
+		g.was.Store(worker)
+	}
 	n := g.counter.Add(1)
 	if n%idRange == idRange-1 {
 		n = g.counter.Add(1)
 	}
-	return int64(g.worker())<<storage.SequenceBits | n
+	return worker<<storage.SequenceBits | n
 }
 
 // reserved tells whether id may leave the node although nothing is stored under it, and sees to it that the ids after it may.

@@ -178,6 +178,6 @@ func TestIDsOfLostBegins(t *testing.T) {
 
 // The marks of reserved ranges are no ids.
 func TestIDsLeaveOutTheMarks(t *testing.T) {
-	g := newIDs(func() int { return 3 }, time.UnixMilli(0), 5*idRange-3)
+	g := newIDs(func() int { return 3 }, at(time.UnixMilli(0)), 5*idRange-3)
 	require.Equal(t, []int64{3<<storage.SequenceBits | 5*idRange - 2, 3<<storage.SequenceBits | 5*idRange}, []int64{g.next(), g.next()})
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -66,6 +67,8 @@ func (r *Router) swapped(leader string, head map[string]string, err error) error
 		return nil
 	case answer == moved:
 		return storage.ErrMoved
+	case strings.Contains(answer, storage.ErrUnknown.Error()):
+		return fmt.Errorf("%w: node %s: %s", storage.ErrUnknown, leader, answer)
 	case answer != "":
 		return fmt.Errorf("%w: node %s: %s", storage.ErrUnavailable, leader, answer)
 	case head[protocol.HeadAgain] != "":

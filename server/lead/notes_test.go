@@ -48,6 +48,7 @@ func TestNotesReachTheLeader(t *testing.T) {
 		broken = errBroke
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnknown)
 		broken = nil
+		require.ErrorIs(t, follower.swapped(leader, map[string]string{protocol.HeadNote: "write a note: " + storage.ErrUnknown.Error()}, nil), storage.ErrUnknown)
 		w.elect("other:1")
 		require.ErrorIs(t, swap("one", "two"), storage.ErrUnavailable)
 	})

@@ -71,7 +71,7 @@ func (s *Store) write(ctx context.Context, sc script, key string, args ...string
 		cmd := sc.call(ctx, key, args)
 		_ = pipe.Process(ctx, cmd) // only queues
 		enough := s.awaitReplicas(ctx, pipe)
-		_, _ = pipe.Exec(ctx) // each command has its own error
+		execute(ctx, pipe)
 		reply, short = cmd.Val(), enough()
 		return cmd.Err()
 	})

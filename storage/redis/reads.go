@@ -18,9 +18,10 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	if err := s.open(ctx); err != nil {
 		return storage.State{}, err
 	}
+	run := s.server.runID()
 	r, tombstone, err := s.load(ctx, x)
 	if err == nil {
-		err = s.confirm(ctx, "read transaction "+x)
+		err = s.confirm(ctx, run, "read transaction "+x)
 	}
 	switch {
 	case err != nil:
@@ -35,13 +36,17 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 
 // confirm waits until enough replicas have what was read, if they are to have what is
 // acknowledged. A step that too few of them had may be asked for again, and the answer to
-// that follows from what is read; and who finds a row free reads it.
-func (s *Store) confirm(ctx context.Context, attempted string) error {
+// that follows from what is read; and who finds a row free reads it. run is the Redis from
+// before the read.
+func (s *Store) confirm(ctx context.Context, run, attempted string) error {
 	if s.cfg.WaitReplicas == 0 {
 		return nil
 	}
 	if _, err := s.write(ctx, confirmScript, s.keys.confirmed()); err != nil {
 		return fmt.Errorf("%s: %w", attempted, err)
+	}
+	if s.server.runID() != run {
+		return fmt.Errorf("%s: %w: Redis was restarted meanwhile, or a replica took over; ask again", attempted, storage.ErrUnavailable)
 	}
 	return nil
 }
@@ -122,6 +127,7 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 	if err := s.open(ctx); err != nil {
 		return err
 	}
+	run := s.server.runID()
 	for len(rows) > 0 {
 		part := rows[:min(len(rows), maxWords)]
 		rows = rows[len(part):]
@@ -142,7 +148,7 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 		}
 		return held
 	}
-	return s.confirm(ctx, "check the row locks")
+	return s.confirm(ctx, run, "check the row locks")
 }
 
 // Due implements storage.Store. With several nodes on Redis each lists its share.
@@ -189,7 +195,7 @@ func (s *Store) xids(ctx context.Context, members []string) ([]string, error) {
 		id, _ := strconv.ParseInt(m, 10, 64)
 		cmds[i] = pipe.HGet(ctx, s.keys.global(id), "xid")
 	}
-	_, _ = pipe.Exec(ctx) // each command has its own error
+	execute(ctx, pipe)
 	var xids []string
 	for i, cmd := range cmds {
 		if cmd.Err() == nil {
@@ -382,7 +388,7 @@ func (s *Store) ask(ctx context.Context) (stats storage.Stats, err error) {
 	globals, tombstones := pipe.ZCard(ctx, s.keys.live()), pipe.ZCard(ctx, s.keys.tombstones())
 	counted := s.counts(ctx, pipe)
 	counts := pipe.Get(ctx, s.keys.counts())
-	_, _ = pipe.Exec(ctx) // each command has its own error
+	execute(ctx, pipe)
 	counted()
 	err = errors.Join(globals.Err(), tombstones.Err())
 	if !errors.Is(counts.Err(), goredis.Nil) { // else nothing was counted yet

@@ -5,8 +5,10 @@ package redis
 import (
 	"log/slog"
 	"net"
+	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,4 +49,16 @@ func TestEachConnectionAsksForThePassword(t *testing.T) {
 	set("second")
 	server.Do(t, "CLIENT KILL TYPE normal")
 	begin(t, s, 200, "t:2")
+
+	// The library gives the commands of a pipeline no error if the login fails.
+	server.Do(t, "ACL SETUSER qiao resetpass >another")
+	server.Do(t, "CLIENT KILL TYPE normal")
+	require.Eventually(t, func() bool {
+		_, err := s.ask(t.Context())
+		return err != nil && strings.Contains(err.Error(), "WRONGPASS")
+	}, patience, time.Millisecond)
+	err := s.Apply(t.Context(), begun(300))
+	require.Error(t, err)
+	require.NotErrorIs(t, err, ErrDamaged)
+	set("third")
 }

@@ -274,6 +274,16 @@ func (s *server) try(ctx context.Context, f func(c *goredis.Client) error) error
 	}
 }
 
+// execute sends a pipeline, after which each command has its own error. The library gives them none if Redis refuses the login.
+func execute(ctx context.Context, pipe goredis.Pipeliner) {
+	cmds, err := pipe.Exec(ctx)
+	if err != nil && !slices.ContainsFunc(cmds, func(c goredis.Cmder) bool { return c.Err() != nil }) {
+		for _, c := range cmds {
+			c.SetErr(err)
+		}
+	}
+}
+
 // wasCut tells whether a connection ended before the answer, and not for want of time.
 func wasCut(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)

@@ -325,7 +325,7 @@ func (s *Store) lastCounts() {
 	defer cancel()
 	pipe := s.server.client.Load().Pipeline()
 	s.counts(ctx, pipe)
-	_, _ = pipe.Exec(ctx)
+	execute(ctx, pipe)
 }
 
 // WorkerID is this node's part of new ids, 0 to 1023. It is nobody else's.

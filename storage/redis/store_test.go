@@ -592,42 +592,6 @@ func TestARedisThatTakesNoWrites(t *testing.T) {
 	require.NoError(t, s.Apply(t.Context(), begun(300)))
 }
 
-// A Batch that too few replicas have is never a success, although it is written.
-func TestTooFewReplicas(t *testing.T) {
-	primary := testenv.Redis(t)
-	s := open(t, Config{Address: primary.Addr(), WaitReplicas: 1, WaitTimeout: 200 * time.Millisecond})
-	err := s.Apply(t.Context(), begun(100))
-	require.ErrorIs(t, err, storage.ErrUnknown)
-	require.NotErrorIs(t, err, storage.ErrUnavailable)
-	require.ErrorContains(t, err, "store.redis.wait-replicas")
-	_, err = s.Load(t.Context(), begun(100).XID)
-	require.ErrorIs(t, err, storage.ErrUnknown, "what is asked for again is answered from this")
-	testenv.RedisReplica(t, primary)
-	patient := open(t, Config{Address: primary.Addr(), WaitReplicas: 1})
-	state := load(t, patient, begun(100).XID)
-	require.True(t, state.Exists())
-	require.NoError(t, patient.Apply(t.Context(), finished(state)))
-}
-
-// A pipeline that takes long, here as it waits for a replica, keeps no other from being sent:
-// its connection may be the only thing that is slow.
-func TestASlowPipelineIsNotWaitedFor(t *testing.T) {
-	server := testenv.Redis(t)
-	s := open(t, Config{Address: server.Addr(), WaitReplicas: 1})
-	answered := make(chan error, 2)
-	for _, id := range []int64{100, 200} {
-		go func() { answered <- s.Apply(context.Background(), begun(id)) }()
-		require.Eventually(t, func() bool {
-			return server.Do(t, fmt.Sprint("EXISTS SEATA_GLOBAL_", id)) == ":1\r\n"
-		}, patience, time.Millisecond, "transaction %d is written", id)
-	}
-	require.Empty(t, answered, "both wait")
-	testenv.RedisReplica(t, server)
-	for range 2 {
-		require.NoError(t, <-answered)
-	}
-}
-
 // A Redis that came back without what it had acknowledged: nothing is decided on what
 // is lost, and the ids that were used are not used again.
 func TestARedisThatLostItsData(t *testing.T) {

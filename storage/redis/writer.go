@@ -103,7 +103,7 @@ func (s *Store) send(client *goredis.Client, requests []*request, tries int) (ag
 	purge := s.purge(ctx, pipe, clock)
 	counted := s.counts(ctx, pipe)
 	enough := s.awaitReplicas(ctx, pipe)
-	_, _ = pipe.Exec(ctx) // each command has its own error
+	execute(ctx, pipe)
 	short := enough()
 	applied := false
 	for _, one := range all {

@@ -382,6 +382,9 @@ func TestWhatJavaFinishedAndRemovedAnswers(t *testing.T) {
 		check := func() {
 			for x, want := range xids {
 				got := load(t, s, x)
+				late, err := s.takeOver(t.Context(), x) // as Load does if Java removes it between two reads
+				require.NoError(t, err)
+				require.Equal(t, got, late)
 				require.Equal(t, want, got.Outcome)
 				require.Equal(t, want != protocol.StatusUnKnown, got.Exists())
 				require.ErrorIs(t, s.Apply(t.Context(), &storage.Batch{XID: x, Revision: 2, UnlockAll: true}), storage.ErrMoved)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -109,6 +110,7 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 		alter([]string{"CHECKPOINT"})
 	}
 	require.ErrorIs(t, s.Apply(t.Context(), &storage.Batch{XID: x, Revision: 1, Remove: []int64{101}}), storage.ErrUnknown)
+	mark := s.doubted.Load()
 	_, err := s.Load(t.Context(), x)
 	require.ErrorIs(t, err, storage.ErrUnavailable)
 	require.ErrorIs(t, s.CheckLocks(t.Context(), "", []storage.RowKey{storage.NewRowKey("db", "t", "1")}), storage.ErrUnavailable, "who reads the row may read what is rolled back")
@@ -117,6 +119,13 @@ func waitsForAReplica(t *testing.T, cfg Config, away, there []string) {
 		state, err := s.Load(t.Context(), x)
 		return err == nil && state.Revision == 2
 	}, time.Minute, 10*time.Millisecond)
+
+	require.Eventually(t, func() bool { // the time-out is short
+		s.doubted.Store(mark)
+		var doubts []int64
+		err := s.confirmed(t.Context(), func() error { doubts = append(doubts, s.doubted.Load()); return nil })
+		return err == nil && slices.Equal(doubts, []int64{mark, 0})
+	}, time.Minute, 10*time.Millisecond, "it reads again after the wait, which may have ended on another primary")
 }
 
 // writeUntil begins transactions and adds branches until ctx ends, and returns what

@@ -21,11 +21,8 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	state, err := s.load(ctx, x)
-	if err == nil {
-		err = s.confirm(ctx)
-	}
-	if err != nil {
+	var state storage.State
+	if err := s.confirmed(ctx, func() (err error) { state, err = s.load(ctx, x); return err }); err != nil {
 		return storage.State{}, err
 	}
 	return state, nil
@@ -86,7 +83,10 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 		}
 		r := g.before[x]
 		switch {
-		case r == nil:
+		case r == nil: // it was removed meanwhile
+			for _, t := range g.tombstones {
+				state = storage.State{XID: x, Outcome: t.Outcome}
+			}
 			return nil
 		case r.damage != nil:
 			damaged = s.damages.Found(r.XID, r.damage)
@@ -135,6 +135,11 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
+	// Else a fail-over may give the row back to a transaction that is rolled back then.
+	return s.confirmed(ctx, func() error { return s.checkLocks(ctx, x, rows) })
+}
+
+func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey) error {
 	holders, err := readHolders(ctx, again{s}, s.dialect, rows)
 	if err != nil {
 		return s.failed("check the row locks", err)
@@ -149,7 +154,7 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 			return &storage.LockHeld{Key: row, Holder: storage.Lock{XID: h.xid, BranchID: h.branch, Status: h.status}}
 		}
 	}
-	return s.confirm(ctx) // else a fail-over may give the row back to a transaction that is rolled back then
+	return nil
 }
 
 // scanPage is how many transactions Scan reads at once.
@@ -230,6 +235,7 @@ func (s *Store) scan(ctx context.Context, ids []int64, f func(storage.State) boo
 			damaged = cmp.Or(damaged, err)
 		case err != nil:
 			return false, err
+		case !state.Exists() || state.Finished(): // it was removed meanwhile
 		case !f(state):
 			return false, nil
 		}

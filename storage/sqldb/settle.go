@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -92,19 +93,24 @@ func (s *Store) readMark(ctx context.Context, mark int64) (last int64, there boo
 	return last, there, err
 }
 
-// confirm is for what was read after a commit that nobody has acknowledged: an answer that follows from it must hold after a fail-over,
-// too.
-func (s *Store) confirm(ctx context.Context) error {
-	mark := s.doubted.Load()
-	if mark == 0 {
-		return nil
+// confirmed makes a read whose result holds after a fail-over, too. After a commit that nobody has acknowledged it waits until that is
+// safe, and reads again: the wait may have ended on another primary, which does not have what was read.
+func (s *Store) confirmed(ctx context.Context, read func() error) error {
+	for {
+		before := s.doubted.Load()
+		if err := read(); err != nil {
+			return err
+		}
+		mark := cmp.Or(s.doubted.Load(), before)
+		if mark == 0 {
+			return nil
+		}
+		_, err := repeat(ctx, s, func() (there bool, err error) {
+			_, there, err = s.readMark(ctx, mark)
+			return there, err
+		})
+		if err != nil {
+			return s.failed("wait until the last steps are safe", err)
+		}
 	}
-	_, err := repeat(ctx, s, func() (there bool, err error) {
-		_, there, err = s.readMark(ctx, mark)
-		return there, err
-	})
-	if err != nil {
-		return s.failed("wait until the last steps are safe", err)
-	}
-	return nil
 }

@@ -83,7 +83,7 @@ type Store struct {
 	tries   atomic.Uint64 // SQL transactions, those that were undone as well
 	purged  atomic.Int64
 	reached atomic.Pointer[dueOne] // where lookFurther has ended
-	doubted atomic.Int64           // the mark of the latest commit if nobody has acknowledged that, or 0: see confirm
+	doubted atomic.Int64           // the mark of the latest commit if nobody has acknowledged that, or 0: see confirmed
 
 	ending  <-chan struct{} // closed by end when nothing is to be waited for any more
 	end     context.CancelFunc
