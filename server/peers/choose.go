@@ -93,9 +93,18 @@ func (r *Registry) choose(resourceID, clientID string, anyApplication bool, excl
 	wanted := hostKey{application: application, ip: address.Addr()}
 	anyApplication = anyApplication || clientID == ""
 	local := anyApplication && wanted.ip.IsValid() && isLocal(resourceID)
-	best := r.nearest(resourceID, wanted, rankNone, func(key hostKey) bool {
+	hostFits := func(key hostKey) bool {
 		return key.application == application || anyApplication && (!local || key.ip == wanted.ip)
-	}, func(c *Channel) bool { return !slices.Contains(excluded, c) })
+	}
+	best := r.nearest(resourceID, wanted, rankNone, hostFits, func(c *Channel) bool { return !slices.Contains(excluded, c) })
+	if best != nil {
+		return best
+	}
+	if parts := splitResources(resourceID); len(parts) > 1 { // a registration has split it, and only one node knows what Prove has added
+		best = r.nearest(parts[0], wanted, rankNone, hostFits, func(c *Channel) bool {
+			return !slices.Contains(excluded, c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
+		})
+	}
 	if best == nil {
 		best = r.unnamedOf(wanted, excluded)
 	}

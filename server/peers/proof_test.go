@@ -59,6 +59,17 @@ func TestAResourceWithACommaIsProved(t *testing.T) {
 	require.Same(t, c, w.choose(hosts, c.Identity().ClientID, false))
 }
 
+// Another node tells of it in a list, and a client that has reconnected has proved nothing yet.
+func TestAResourceWithACommaIsKnownByItsParts(t *testing.T) {
+	const hosts = "jdbc:mysql://a:3306,b:3306/shop"
+	w := newWorld()
+	w.rm(t, "shop", "10.0.0.1:2", "jdbc:mysql://a:3306,b:3306/other")
+	require.Nil(t, w.choose(hosts, "shop:10.0.0.1:1", false))
+	c := w.remote(t, "b", "shop", "10.0.0.2:1", hosts)
+	require.Same(t, c, w.choose(hosts, "shop:10.0.0.1:1", false))
+	require.Nil(t, w.choose(hosts, "stock:10.0.0.1:1", false))
+}
+
 func TestTheProviderOfAnAction(t *testing.T) {
 	w := newWorld()
 	consumer, colleague := w.rm(t, "web", "10.0.0.1:1", "db"), w.rm(t, "stock", "10.0.0.2:1", "db")
