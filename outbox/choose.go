@@ -24,7 +24,7 @@ type failure struct {
 const maxBytes = 4 << 20
 
 // choose picks the messages for one call of Send. Fresh are those that may leave now and have
-// not failed, in their order, but at most width. Due is the first that has failed and rested,
+// not failed, in their order, but at most width. Due is the failed one whose pause ended first,
 // or 0: it goes alone, so that no other has to be repeated with it. Open are the global
 // transactions that have not ended. A message that is not in fresh holds up those behind it
 // with the same key.
@@ -41,7 +41,7 @@ func choose(entries []entry, open map[string]bool, failed map[int64]*failure, no
 			held[e.key] = true
 		case f != nil:
 			held[e.key] = true
-			if due == 0 && !now.Before(f.until) {
+			if !now.Before(f.until) && (due == 0 || f.until.Before(failed[due].until)) {
 				due = e.id
 			}
 		case len(fresh) == width || len(fresh) > 0 && bytes+e.size > maxBytes:

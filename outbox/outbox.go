@@ -134,26 +134,28 @@ const putTogether = 50
 // Put writes messages, in this order. They leave when the local transaction tx has
 // committed, and the global transaction that it belongs to, too. Put a message after the
 // change that it tells of: the lock on the changed row then orders the messages of
-// concurrent transactions as it orders their changes.
+// concurrent transactions as it orders their changes. One INSERT has 50 messages at most: if tx is
+// no transaction, an error of the database may leave the first of more written.
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
 	created, tx := time.Now().UnixMilli(), beneath(tx)
-	for some := range slices.Chunk(messages, putTogether) {
-		args := make([]any, 0, 7*len(some))
-		for _, m := range some {
-			headers, err := m.check()
-			if err != nil {
-				return fmt.Errorf("outbox: message %q to the topic %q: %w", m.ID, m.Topic, err)
-			}
-			if m.ID == "" {
-				m.ID = rand.Text()
-			}
-			if m.Body == nil {
-				m.Body = []byte{}
-			}
-			args = append(args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, created)
+	const perRow = 7
+	args := make([]any, 0, perRow*len(messages))
+	for _, m := range messages {
+		headers, err := m.check()
+		if err != nil {
+			return fmt.Errorf("outbox: message %q to the topic %q: %w", m.ID, m.Topic, err)
 		}
-		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(some)), ", ")
-		_, err := tx.ExecContext(ctx, o.sql("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES "+rows), args...)
+		if m.ID == "" {
+			m.ID = rand.Text()
+		}
+		if m.Body == nil {
+			m.Body = []byte{}
+		}
+		args = append(args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, created)
+	}
+	for some := range slices.Chunk(args, perRow*putTogether) {
+		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(some)/perRow), ", ")
+		_, err := tx.ExecContext(ctx, o.sql("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES "+rows), some...)
 		if err != nil {
 			return fmt.Errorf("outbox: put messages: %w", err)
 		}

@@ -291,7 +291,8 @@ func TestPutRefuses(t *testing.T) {
 		{}, {Topic: strings.Repeat("ä", 256)}, {Topic: "t", ID: strings.Repeat("x", 65)}, {Topic: "t", Key: "\xff"},
 		{Topic: "t", Headers: map[string]string{"a": "b\x00"}}, {Topic: "t", Headers: map[string]string{"\xfe": "b"}},
 	} {
-		require.ErrorContains(t, p.out.Put(t.Context(), p.plain, m), "it")
+		many := slices.Repeat([]outbox.Message{{Topic: "t"}}, 120)
+		require.ErrorContains(t, p.out.Put(t.Context(), p.plain, append(many, m)...), "it")
 	}
 	backlog, err := p.out.Backlog(t.Context())
 	require.NoError(t, err)

@@ -36,7 +36,7 @@ type RelayConfig struct {
 	// Poll is the pause between two looks at an empty outbox. Default 200 ms.
 	Poll time.Duration
 	// Lease is how long a relay may send until it has to show that it lives, and so about
-	// how long the messages wait if it dies. A call of Send has half of it at least.
+	// how long the messages wait if it dies. A call of Send has half of it, less the time to read the messages.
 	// Default 10 s; relays of one outbox need the same.
 	Lease time.Duration
 	// Logger hears of failures. Nil means slog.Default.
@@ -171,9 +171,12 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	sending, stop := context.WithTimeout(ctx, r.lease.until.Sub(r.now()))
 	defer stop()
 	if err := r.send(sending, messages); err != nil {
-		r.failures++
 		r.width = 1
-		return pause(r.failures), r.blame(ctx, messages, ids, err)
+		wait = r.pauseAfter(ids[0], err)
+		return wait, r.blame(ctx, messages, ids, err)
+	}
+	if r.failures > 0 { // it has looked far for a message that had not failed
+		r.page = r.cfg.Batch
 	}
 	r.failures, r.sent = 0, r.sent+len(messages)
 	r.width = min(2*r.width, r.cfg.Batch)
@@ -182,6 +185,18 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	}
 	r.gone = sent
 	return 0, r.forget(ctx)
+}
+
+// pauseAfter counts a failure of Send that began with the message id, and returns how long all messages wait.
+func (r *Relay) pauseAfter(id int64, err error) time.Duration {
+	if errors.Is(err, ErrRefused) { // the broker is there
+		return 0
+	}
+	r.failures++
+	if r.failed[id] == nil { // the next message may be one that the broker takes
+		return min(pause(r.failures), time.Second)
+	}
+	return pause(r.failures)
 }
 
 // send turns a panic of Send into an error: the process does other work, too.
@@ -224,6 +239,9 @@ func goneOf(messages []Message, ids []int64) gone {
 	return g
 }
 
+// farthest is how many messages the relay looks at before it repeats one that has failed. Reading a whole backlog could outlast the lease.
+const farthest = 10_000
+
 // next reads the messages for one call of Send.
 func (r *Relay) next(ctx context.Context) (messages []Message, ids []int64, err error) {
 	for {
@@ -236,10 +254,11 @@ func (r *Relay) next(ctx context.Context) (messages []Message, ids []int64, err 
 			return nil, nil, err
 		}
 		ids, due := choose(entries, open, r.failed, r.now(), r.width)
-		if due != 0 && (len(ids) == 0 || r.failures == 0) { // after a failure others have their turn
+		full := len(entries) == r.page
+		// After a failure others have their turn, also those beyond the page.
+		if due != 0 && (r.failures == 0 || len(ids) == 0 && (!full || r.page >= farthest)) {
 			ids = []int64{due}
 		}
-		full := len(entries) == r.page
 		if !full {
 			r.page = r.cfg.Batch
 			r.discardOld(entries)

@@ -1,6 +1,7 @@
 package rocketmq
 
 import (
+	"context"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -142,6 +143,27 @@ func TestAMessageIsSentAgainOutside(t *testing.T) {
 	require.ErrorIs(t, err, away)
 	assert.Empty(t, got.GetProperty(primitive.PropertyTransactionPrepared))
 	assert.Empty(t, got.GetProperty(xid.Key))
+}
+
+// namespaced changes the topic of a message as RocketMQ's producer does that has a namespace.
+type namespaced struct {
+	courier
+	topics []string
+}
+
+func (n *namespaced) SendSync(_ context.Context, messages ...*primitive.Message) (*primitive.SendResult, error) {
+	messages[0].Topic = "shop%" + messages[0].Topic
+	n.topics = append(n.topics, messages[0].Topic)
+	return nil, errors.New("the broker is away")
+}
+
+func TestAMessageIsSentAgainToTheSameTopic(t *testing.T) {
+	sender, m := new(namespaced), primitive.NewMessage("news", nil)
+	for range 2 {
+		_, err := (&Producer{sender: sender}).SendNow(t.Context(), m)
+		require.Error(t, err)
+	}
+	assert.Equal(t, []string{"shop%news", "shop%news"}, sender.topics)
 }
 
 // A consumer refuses what is no transaction.

@@ -125,8 +125,9 @@ func (p *Producer) start() error {
 	return nil
 }
 
-// Close ends the connections to the brokers. The coordinator then gives the decisions about
-// messages to other processes of the service, or keeps them until one starts.
+// Close ends the connections to the brokers. Close the client first: until then the coordinator
+// gives decisions about messages to this process, and the client takes no other producer with
+// the same Resource.
 func (p *Producer) Close() error {
 	p.brokers.close()
 	return errors.Join(p.sender.Shutdown(), p.asked.Shutdown())
@@ -174,7 +175,9 @@ func (p *Producer) store(ctx context.Context, m *primitive.Message) (*primitive.
 	for key, value := range trace {
 		m.WithProperty(key, value)
 	}
+	topic := m.Topic
 	result, err := p.sender.SendSync(ctx, m)
+	m.Topic = topic // RocketMQ's client has put its namespace before it, and would do so again
 	return result, delivered(m, result, err)
 }
 
@@ -234,7 +237,7 @@ func (p *Producer) prepare(ctx context.Context, h half) error {
 	maps.Copy(properties, m.GetProperties())
 	maps.DeleteFunc(properties, func(key, _ string) bool { return key != primitive.PropertyProducerGroup })
 	return tcc.Share(ctx, half{
-		Message: &kept{Topic: m.Topic, Flag: m.Flag, Properties: properties},
+		Message: &kept{Topic: sent.MessageQueue.Topic, Flag: m.Flag, Properties: properties},
 		Result: &result{SendStatus: "SEND_OK", MsgID: sent.MsgID, MessageQueue: *sent.MessageQueue, QueueOffset: sent.QueueOffset,
 			TransactionID: sent.TransactionID, OffsetMsgID: sent.OffsetMsgID},
 	})
