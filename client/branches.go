@@ -134,7 +134,7 @@ func (b branches) ruleOutCommit(ctx context.Context, x string, cause error) {
 		}
 		// A node that does not know the transaction may not be the one that has it, and lost the registration.
 		if err != nil || !sleep(ctx, delay(n)) {
-			b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; its time-out will do so",
+			b.c.log.WarnContext(ctx, "a transaction that must not commit could not be rolled back; the process that began it must be told of the error, or it may commit",
 				"xid", x, "cause", cause, "error", err)
 			return
 		}

@@ -292,6 +292,31 @@ func TestARefusedResourceIsNotKept(t *testing.T) {
 	})
 }
 
+// A node may have registered a resource for a caller that gave up. It must give the orders to processes that have the resource.
+func TestAResourceThatIsNotKeptIsWithdrawn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc := startTC(t)
+		c := open(t, client.Config{}, tc)
+		ctx, giveUp := context.WithCancel(t.Context())
+		defer giveUp()
+		failed := make(chan struct{})
+		tc.on(func(r rpc.Request) (answer, bool) {
+			if _, ok := r.Message.(*protocol.RegisterRM); ok {
+				giveUp()
+				<-failed
+			}
+			return answer{}, false
+		})
+		assert.Error(t, c.RM().RegisterResource(ctx, &resource{id: "db"}))
+		close(failed)
+		synctest.Wait()
+		_, err := tc.connection().Call(t.Context(), &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 1, ResourceID: "db"}}, nil)
+		require.NoError(t, err)
+		synctest.Wait()
+		require.Len(t, requests[*protocol.UnregisterRM](tc), 1)
+	})
+}
+
 // dieOnce ends the connection over the first branch registration.
 func dieOnce(tc *fakeTC) {
 	var once sync.Once

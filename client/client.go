@@ -80,6 +80,9 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	defer cancel()
 	if _, err := c.pool.take(waiting, choice{first: true}); err != nil {
 		c.shut()
+		if f := cfg.centre; f != nil && f.nodes != nil {
+			f.nodes.reopen()
+		}
 		return nil, &tm.Unavailable{Op: "open client", SafeToRetry: true, Cause: err}
 	}
 	return c, nil

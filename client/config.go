@@ -43,7 +43,7 @@ type Config struct {
 	// Token tells the secret by which the server knows this application, if the server has a
 	// credentials-file: see TokenFile and TokenVariable. It is asked for each connection, so
 	// that a new secret needs no restart. Do not send one over a network without TLS. A
-	// certificate in TLS can take its place.
+	// certificate in TLS can take its place. It must not block: Open and Close wait for it.
 	Token func() (string, error)
 
 	// Codec is how messages are written: "seata", the smallest and fastest,

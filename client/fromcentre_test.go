@@ -73,6 +73,19 @@ func awaitBegin(t *testing.T, c *client.Client, tc *fakeTC, timeout time.Duratio
 	}, patience, 5*time.Millisecond)
 }
 
+func TestOpenIsRepeatedWithTheSettingsOfACentre(t *testing.T) {
+	tc := reserveTC(t)
+	d := newDocument(t, "service.east.grouplist="+tc.address, "service.vgroupMapping.default_tx_group=east")
+	cfg, err := client.FromCentre(t.Context(), d, client.Config{ApplicationID: "order-service", Logger: slog.New(slog.DiscardHandler)})
+	require.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	_, err = client.Open(ctx, client.Through(cfg, dial))
+	require.ErrorIs(t, err, tm.ErrUnavailable)
+	tc.start()
+	require.NoError(t, open(t, cfg).TM().Run(t.Context(), tm.Options{}, nothing))
+}
+
 func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 	east, west := startTC(t), startTC(t)
 	nodes := []string{"service.east.grouplist=" + east.address, "service.west.grouplist=" + west.address}

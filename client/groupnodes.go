@@ -138,3 +138,10 @@ func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	g.ended = true
 	g.shut()
 }
+
+// reopen makes g usable after an Open that has failed, which may be repeated.
+func (g *groupNodes) reopen() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.ended = false
+}

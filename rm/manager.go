@@ -73,14 +73,11 @@ func (m *Manager) IDs() []string {
 	return slices.Compact(ids)
 }
 
-// Left calls tell if the resource that o is for is closed, and no other one with its id is open. None is added meanwhile: what tell
+// Left calls tell if no resource with the id that o is for is open: it was closed or removed. None is added meanwhile: what tell
 // says comes before what is said of that.
 func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if r, known := m.resources[resourceKey{o.Type, o.ResourceID}]; !known || !closed(r) {
-		return
-	}
 	for key, r := range m.resources {
 		if key.id == o.ResourceID && !closed(r) {
 			return

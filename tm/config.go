@@ -55,7 +55,7 @@ type Hook struct {
 	// been decided or given up. err is what the caller is told: nil after a
 	// commit, and after a Tx.Rollback that went well. A Tx.Commit whose answer
 	// was lost counts as given up; one that is repeated may still bring an
-	// AfterCommit.
+	// AfterCommit, and a repeated Tx.Rollback an AfterRollback.
 	AfterCompletion func(ctx context.Context, t Info, err error)
 }
 

@@ -141,6 +141,22 @@ func TestHooksOfATxThatNeedsNoRun(t *testing.T) {
 	assert.Equal(t, "before commit inside; commit 1; completed false; commit 1; after commit; commit 1", strings.Join(r.calls, "; "))
 }
 
+// Its caller has been told that the transaction is rolled back.
+func TestACommitThatTurnedIntoARollbackStaysOne(t *testing.T) {
+	r := newRecorder()
+	tx, err := tm.NewManager(r, tm.Config{Hooks: []tm.Hook{recording(r, "")}}).Begin(t.Context(), tm.Options{})
+	require.NoError(t, err)
+	r.calls, r.endErr = nil, &tm.Unavailable{Op: "rollback", SafeToRetry: true, Cause: errors.New("away")}
+	ended, end := context.WithCancel(t.Context())
+	end()
+	require.ErrorContains(t, tx.Commit(ended), "is rolled back")
+	r.endErr = nil
+	require.ErrorIs(t, tx.Commit(t.Context()), context.Canceled)
+	require.NoError(t, tx.Rollback(t.Context()))
+	assert.Equal(t, "before commit inside; before rollback inside; rollback 1; completed false; rollback 1; after rollback; rollback 1",
+		strings.Join(r.calls, "; "))
+}
+
 // guard lets transactions in while it has places.
 type guard struct {
 	places int
@@ -300,9 +316,10 @@ func TestWait(t *testing.T) {
 		for i := range s.left {
 			s.left[i] = protocol.StatusRollbacking
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Minute, errBusiness)
 		defer cancel()
 		status, err = tm.New(s).Wait(ctx, "tc:8091:1")
+		assert.ErrorIs(t, err, errBusiness)
 		assert.ErrorIs(t, err, context.DeadlineExceeded)
 		assert.Equal(t, protocol.StatusRollbacking, status)
 		assert.Greater(t, len(s.left), 900, "it asks ever less often")

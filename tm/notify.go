@@ -66,11 +66,17 @@ func (t *Tx) without(ctx context.Context) context.Context {
 }
 
 func (t *Tx) beforeCommit(ctx context.Context) {
+	if t.completed.Load() && t.doom.Load() != nil {
+		return // a Commit that is repeated, and cannot commit
+	}
 	inside := t.within(ctx)
 	t.manager.notify(t.hooksNow(), "before commit", func(h Hook) func() { return bind(inside, h.BeforeCommit, t.info()) })
 }
 
 func (t *Tx) beforeRollback(ctx context.Context) {
+	if t.completed.Load() {
+		return // a Rollback that is repeated, or deferred
+	}
 	inside := t.within(ctx)
 	t.manager.notify(t.hooksNow(), "before rollback", func(h Hook) func() { return bind(inside, h.BeforeRollback, t.info()) })
 }
@@ -93,6 +99,9 @@ func (t *Tx) rolledBack(ctx context.Context, status protocol.GlobalStatus, err e
 	ctx = t.without(ctx)
 	if err != nil {
 		t.manager.failed(ctx, RollbackFailed, t.info(), err)
+		return
+	}
+	if !t.told.CompareAndSwap(false, true) {
 		return
 	}
 	if rollbackGoesOn(status) {

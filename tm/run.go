@@ -40,7 +40,8 @@ const (
 	// Nested joins like Required, but as a part that must succeed: when its
 	// function panics, or fails with an error that rolls back, the enclosing
 	// transaction can only be rolled back, even if the caller drops the error. (A part cannot be undone
-	// alone: Seata has no savepoints.)
+	// alone: Seata has no savepoints.) In a process that did not begin the transaction, that takes a
+	// request to roll back. If that fails or is refused, only the returned error prevents the commit.
 	Nested
 )
 

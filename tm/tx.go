@@ -110,7 +110,7 @@ type Tx struct {
 	// asked: a request to commit may have been carried out, so that only the
 	// coordinator can tell how the transaction ends.
 	asked atomic.Bool
-	// told: hooks have been told of the commit; completed: they and the guard of
+	// told: hooks have been told of the decision; completed: they and the guard of
 	// the end.
 	told, completed atomic.Bool
 	exit            func(error) // the guard's
@@ -283,13 +283,20 @@ func (t *Tx) whyNotCommit(ctx context.Context) error {
 	if t.expired() {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
 	}
-	if err := ctx.Err(); err != nil {
-		if cause := context.Cause(ctx); cause != err {
-			err = fmt.Errorf("%w: %w", err, cause)
-		}
+	if err := whyEnded(ctx); err != nil {
+		t.doom.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
 		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
 	}
 	return nil
+}
+
+// whyEnded returns the error of ctx with its cause, or nil.
+func whyEnded(ctx context.Context) error {
+	err := ctx.Err()
+	if cause := context.Cause(ctx); err != nil && cause != err {
+		return fmt.Errorf("%w: %w", err, cause)
+	}
+	return err
 }
 
 func (t *Tx) expired() bool { return time.Since(t.started) >= t.timeout }

@@ -27,7 +27,7 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 	for pause := firstLook; ; pause = min(2*pause, lastLook) {
 		select {
 		case <-ctx.Done():
-			return last, fmt.Errorf("wait for the end of %s, which is %s: %w", x, last, context.Cause(ctx))
+			return last, fmt.Errorf("wait for the end of %s, which is %s: %w", x, last, whyEnded(ctx))
 		case <-timer.C:
 		}
 		status, err := m.Status(ctx, x)

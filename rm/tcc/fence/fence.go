@@ -206,6 +206,7 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 		return err
 	}
 	if s == absent {
+		b.ResourceID = fmt.Sprintf("%.64s", b.ResourceID) // the try may have failed because its name does not fit into the table
 		err := f.inTx(ctx, b, func(tx *sql.Tx) error { return f.insert(ctx, tx, b, suspended) })
 		if err == nil {
 			return nil

@@ -420,6 +420,17 @@ func TestATryThatIsCancelledBeforeItBegins(t *testing.T) {
 	})
 }
 
+// Its try fails where the database refuses a name that does not fit. The rollback must not fail, too: it would never end.
+func TestABranchWithALongNameIsCancelled(t *testing.T) {
+	onEachDatabase(t, func(t *testing.T, db *sql.DB) {
+		f, b := newFence(t, db), branch(1)
+		b.ResourceID = strings.Repeat("é", 65)
+		require.NoError(t, f.Cancel(t.Context(), b, add(1)))
+		require.ErrorContains(t, f.Try(t.Context(), b, add(1)), "try of branch 1")
+		assert.Zero(t, frozen(t, db))
+	})
+}
+
 // Whoever has forgotten the table reads how to create it.
 func TestAMissingTableIsNamedWithItsRemedy(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, db *sql.DB) {

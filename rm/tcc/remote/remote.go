@@ -164,6 +164,11 @@ func (p *Participants) Call(ctx context.Context, c Call) ([]byte, error) {
 	if err := c.validate(); err != nil {
 		return nil, fmt.Errorf("call of a remote participant: %w", err)
 	}
+	for _, target := range []string{c.Try, c.Confirm, c.Cancel} { // else there would be a branch that nobody can end
+		if _, err := p.allowed(target); err != nil {
+			return nil, fmt.Errorf("call of a remote participant: %w", err)
+		}
+	}
 	var answer []byte
 	err := p.handle.Try(context.WithValue(ctx, answerKey{}, &answer), c)
 	return answer, err
@@ -186,13 +191,22 @@ func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c 
 	return err
 }
 
-func (p *Participants) ask(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
+// allowed parses a URL that may be called.
+func (p *Participants) allowed(target string) (*url.URL, error) {
 	u, err := parse(target)
-	if err == nil && p.cfg.Allow != nil {
-		err = p.cfg.Allow(u)
+	if err != nil || p.cfg.Allow == nil {
+		return u, err
 	}
+	if err := p.cfg.Allow(u); err != nil {
+		return nil, fmt.Errorf("URL %q: %w", u.Redacted(), err)
+	}
+	return u, nil
+}
+
+func (p *Participants) ask(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
+	u, err := p.allowed(target)
 	if err != nil {
-		return nil, fmt.Errorf("%s at %s: %w", op, target, err)
+		return nil, fmt.Errorf("%s: %w", op, err)
 	}
 	branch, _ := tcc.BranchFrom(ctx)
 	b := barrier.Barrier{XID: branch.XID, Branch: branch.ID, Op: op, Action: branch.ResourceID}

@@ -312,12 +312,12 @@ func TestRepetitionTimeAndPermission(t *testing.T) {
 			}
 			return http.StatusOK, nil, nil
 		})
-		reg := &registry{}
+		reg, forbidden := &registry{}, ""
 		p, err := remote.Register(t.Context(), reg, remote.Config{
 			Name: "orders", Client: &http.Client{Transport: flaky}, TryTimeout: time.Minute,
 			Retry: tcc.Retry{Attempts: 3, Wait: time.Millisecond},
 			Allow: func(u *url.URL) error {
-				if u.Path == "/forbidden" {
+				if u.Path == forbidden {
 					return errors.New("not ours")
 				}
 				return nil
@@ -326,7 +326,14 @@ func TestRepetitionTimeAndPermission(t *testing.T) {
 		require.NoError(t, err)
 		defer p.Close()
 		ctx := xid.NewContext(t.Context(), theXID)
-		call := remote.Call{Try: "http://stock/try", Confirm: "http://stock/confirm", Cancel: "http://stock/forbidden"}
+		call := remote.Call{Try: "http://stock/try", Confirm: "http://stock/confirm", Cancel: "http://user:secret@stock/cancel"}
+		for _, forbidden = range []string{"/try", "/confirm", "/cancel"} {
+			_, err = p.Call(ctx, call)
+			require.ErrorContains(t, err, "not ours")
+			require.NotContains(t, err.Error(), "secret")
+			require.Empty(t, reg.branches, "nobody could end such a branch")
+		}
+		forbidden = ""
 		_, err = p.Call(ctx, call)
 		assert.ErrorIs(t, err, context.DeadlineExceeded, "a try is made once")
 		calls.Store(0)
@@ -334,8 +341,11 @@ func TestRepetitionTimeAndPermission(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitted, status)
 		assert.EqualValues(t, 3, calls.Load())
+		forbidden = "/cancel"
 		_, err = reg.resource.Rollback(t.Context(), reg.last())
-		assert.ErrorContains(t, err, "not ours")
+		require.ErrorContains(t, err, "not ours")
+		assert.NotContains(t, err.Error(), "secret")
+		forbidden = ""
 
 		call.Try = "http://stock/moved"
 		_, err = p.Call(ctx, call)
