@@ -29,9 +29,8 @@ type cascade struct {
 	// updates: the statement deletes no rows. Rows that are not found under their keys have got others from a foreign key. They get
 	// the old ones back when the rows to which they refer do, so those are restored first.
 	updates bool
-	// unrestorable says by table why a rollback could not restore its rows. That counts only if they do change: an ORM sets
-	// columns to the values that they have.
-	unrestorable map[string]string
+	// keys are all foreign keys that may change rows. A statement through several tables has those of each.
+	keys []changing
 }
 
 // changing is a foreign key by which a change of the rows of from changes those of to.
@@ -133,7 +132,7 @@ func (t *localTx) cascade(ctx context.Context, table *schema.Table, st *sqlparse
 	if err := t.comeBack(ctx, first); err != nil {
 		return nil, err
 	}
-	c := &cascade{t: t, updates: first.columns != nil, unrestorable: map[string]string{}}
+	c := &cascade{t: t, updates: first.columns != nil}
 	seen := map[string]image.Image{first.id(): before}
 	for next := []referred{first}; len(next) > 0; next = next[1:] {
 		keys, err := referredBy(ctx, t.session(), t.dialect(), next[0])
@@ -153,7 +152,8 @@ func (t *localTx) cascade(ctx context.Context, table *schema.Table, st *sqlparse
 				c.nested = true
 			}
 			if found.columns != nil {
-				c.follow(changing{next[0], found, key})
+				c.along = append(c.along, changing{next[0], found, key})
+				c.keys = c.along
 				c.itself = c.itself || found.table.FullName() == table.FullName()
 			}
 			if found.rows = fresh; len(fresh.Rows) == 0 {
@@ -206,21 +206,43 @@ func (r referred) id() string {
 	return r.table.FullName() + "\x00" + strings.Join(r.columns, "\x00")
 }
 
-// follow notes a foreign key that changes rows.
-func (c *cascade) follow(k changing) {
-	does, table := k.key.OnUpdate, k.to.table.FullName()
-	if k.from.columns == nil {
-		does = k.key.OnDelete
+// restorable refuses what foreign keys have done to the rows of a table if a rollback could not restore it. Only keys that have acted
+// count: an ORM sets columns to the values that they have.
+func (c *cascade) restorable(table *schema.Table, was, is, gone image.Image) error {
+	refuse := func(why string) error {
+		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+why, "change or delete those rows first")
 	}
-	if does == schema.SetDefault && k.moves() {
-		c.unrestorable[table] = "SET DEFAULT gives them another primary key"
+	cascades := map[bool]bool{}
+	for _, k := range c.keys {
+		if k.to.table.FullName() != table.FullName() || !(k.moves() && len(gone.Rows) > 0 || differ(was, is, k.key.Columns)) {
+			continue
+		}
+		does := k.key.OnUpdate
+		if k.from.columns == nil {
+			does = k.key.OnDelete
+		}
+		if does == schema.SetDefault && k.moves() {
+			return refuse("SET DEFAULT gives them another primary key")
+		}
+		cascades[does == schema.Cascade] = true
 	}
-	if c.updates && slices.ContainsFunc(c.along, func(other changing) bool {
-		return other.to.table.FullName() == table && (other.key.OnUpdate == schema.Cascade) != (does == schema.Cascade)
-	}) { // a rollback would find them neither as before nor as after
-		c.unrestorable[table] = "one key cascades while another takes their references away"
+	if c.updates && len(cascades) > 1 { // a rollback would find them neither as before nor as after
+		return refuse("one key cascades while another takes their references away")
 	}
-	c.along = append(c.along, k)
+	return nil
+}
+
+// differ tells whether a row has other values in one of the columns. The images have the same rows in the same order.
+func differ(was, is image.Image, columns []string) bool {
+	for i, row := range was.Rows {
+		for _, column := range columns {
+			before, _ := row.Field(column)
+			if after, _ := is.Rows[i].Field(column); !image.Equal(before.Value, after.Value) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // add keeps the rows, but for those of the statement itself.
@@ -311,8 +333,8 @@ func (c *cascade) record(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if why := c.unrestorable[r.table.FullName()]; why != "" && len(is.Rows)+len(gone.Rows) > 0 {
-			return sqlparse.Refuse("foreign keys change rows of table "+r.table.Name+", and "+why, "change or delete those rows first")
+		if err := c.restorable(r.table, was, is, gone); err != nil {
+			return err
 		}
 		if len(is.Rows) > 0 {
 			if err := c.t.record(r.table, undo.Entry{Kind: sqlparse.Update, Before: was, After: is}); err != nil {

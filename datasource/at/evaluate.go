@@ -91,7 +91,7 @@ func expressions(table *schema.Table, st *sqlparse.Statement) (all []place) {
 	}
 	for i, row := range st.Rows {
 		for j, v := range row {
-			if finds[j] && v.Expr.SQL != "" {
+			if j < len(finds) && finds[j] && v.Expr.SQL != "" {
 				all = append(all, place{i, j})
 			}
 		}

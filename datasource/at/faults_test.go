@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -333,6 +334,31 @@ func TestRowsThatMoveAreNoticed(t *testing.T) {
 			assert.Equal(t, "1|10|a\n2|20|b\n3|30|<nil>\n9|90|new\n", e.dump(allStock))
 			e.clean("stock")
 		})
+	})
+}
+
+// Under READ COMMITTED the query of an INSERT may find more rows than were looked up before.
+func TestASelectedUpsertThatFindsMoreRows(t *testing.T) {
+	ddl := append(slices.Clone(stock), "CREATE TABLE fresh (id INT PRIMARY KEY, n INT)")
+	const statement = "INSERT INTO stock (id, n) SELECT id, n FROM fresh ON DUPLICATE KEY UPDATE n = VALUES(n)"
+	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, ddl, func(t *testing.T, e *env) {
+		before := e.dump(allStock)
+		e.inner.(*faulty).executing = func(query string) {
+			if query == statement {
+				e.run("INSERT INTO fresh VALUES (9, 90)")
+			}
+		}
+		for _, known := range []string{"none", "one that stays as it is"} {
+			ctx, _ := e.global()
+			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+			require.NoError(t, err)
+			_, err = tx.Exec(statement)
+			assert.ErrorIs(t, err, at.ErrRowsMoved, known)
+			require.NoError(t, tx.Rollback())
+			require.Equal(t, before, e.dump(allStock))
+			e.run("UPDATE fresh SET id = 1, n = 10 ORDER BY id LIMIT 1")
+			e.run("DELETE FROM fresh WHERE id = 9")
+		}
 	})
 }
 

@@ -5,13 +5,13 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"maps"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -31,7 +31,7 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 	if err != nil {
 		return nil, err
 	}
-	all, alone := &cascade{t: t, unrestorable: map[string]string{}}, true // rows of foreign keys are changed along with those chosen
+	all, alone := &cascade{t: t}, true // rows of foreign keys are changed along with those chosen
 	var each []*cascade
 	for i := range written {
 		w := &written[i]
@@ -50,7 +50,7 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 			return nil, err
 		}
 		all.updates = along.updates
-		maps.Copy(all.unrestorable, along.unrestorable)
+		all.keys = append(all.keys, along.keys...)
 		each, alone = append(each, along), alone && len(along.rows) == 0 && !along.nested
 	}
 	if err := keepApart(written, each); err != nil {
@@ -72,13 +72,14 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 	if err != nil {
 		return nil, err
 	}
+	first := len(t.entries)
 	affected, err := result.RowsAffected()
 	if err == nil {
 		err = t.recordJoined(ctx, written, all, affected, restricted)
 	}
 	for i := 0; i < len(each) && err == nil; i++ {
 		if err = each[i].lockMoved(ctx); err == nil && st.Kind == sqlparse.Update {
-			err = t.recordUnchanged(written[i].table, written[i].rows) // the others have their entry already
+			err = t.recordRest(written[i], t.entries[first:])
 		}
 	}
 	if err != nil {
@@ -86,6 +87,19 @@ func (t *localTx) protectJoined(ctx context.Context, st *sqlparse.Statement, arg
 		return nil, err
 	}
 	return result, nil
+}
+
+// recordRest records the chosen rows of a table that are in none of the entries: they have stayed as they were.
+func (t *localTx) recordRest(w joinedTable, entries []undo.Entry) (err error) {
+	rest := w.rows
+	for _, e := range entries {
+		if rows := withRows(e); rows.Table == rest.Table {
+			if _, rest, err = image.Split(w.table, rest, rows); err != nil {
+				return err
+			}
+		}
+	}
+	return t.recordUnchanged(w.table, rest)
 }
 
 // followed is the foreign key by which rows of a table that the statement changes follow those of another one, or nil. One that gives them

@@ -61,3 +61,19 @@ func TestRowsThatFollowAndRowsThatLoseTheirReference(t *testing.T) {
 		assert.Equal(t, before, e.dump("SELECT * FROM child ORDER BY id"))
 	})
 }
+
+// An ORM sets all columns, also those that stay as they are.
+func TestOnlyOneOfTwoForeignKeysActs(t *testing.T) {
+	ddl := []string{"CREATE TABLE parent (id INTEGER PRIMARY KEY, code VARCHAR(9) UNIQUE, mail VARCHAR(9) UNIQUE)", "INSERT INTO parent VALUES (1, 'a', 'm')",
+		"CREATE TABLE child (id INTEGER PRIMARY KEY, owner VARCHAR(9), watcher VARCHAR(9), " +
+			"FOREIGN KEY (owner) REFERENCES parent (code) ON UPDATE CASCADE, FOREIGN KEY (watcher) REFERENCES parent (mail) ON UPDATE SET NULL)",
+		"INSERT INTO child VALUES (1, 'a', 'm')"}
+	onEachDialect(t, withForeignKeys, ddl, func(t *testing.T, e *env) {
+		for _, values := range []string{"code = 'b', mail = 'm'", "code = 'a', mail = 'n'"} {
+			ctx, x := e.global()
+			e.exec(ctx, "UPDATE parent SET "+values+" WHERE id = 1")
+			e.tc.rollback(x)
+			assert.Equal(t, "1|a|m\n", e.dump("SELECT * FROM child"), values)
+		}
+	})
+}

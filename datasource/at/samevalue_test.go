@@ -1,6 +1,7 @@
 package at_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -45,4 +46,24 @@ func TestAnUpsertLocksNoRowThatItOnlySeemsToMeet(t *testing.T) {
 			e.exec(ctx, "INSERT INTO address VALUES ("+id+", 7, 0, 'x') ON CONFLICT (id) DO UPDATE SET city = excluded.city")
 		}
 	}
+}
+
+// GORM writes "do nothing" like this, also for each row that the saved one refers to.
+func TestAnUpsertThatAssignsNothingTakesNoLock(t *testing.T) {
+	onMySQL(t, hurried, []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}, func(t *testing.T, e *env) {
+		for range 2 {
+			ctx, x := e.global()
+			e.exec(ctx, "INSERT INTO account VALUES (1, 5) ON DUPLICATE KEY UPDATE `id` = `id`")
+			assert.Empty(t, e.tc.branchesOf(x))
+		}
+	})
+}
+
+func TestAJoinedUpdateRecordsARowOnce(t *testing.T) {
+	onMySQL(t, settings{}, []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)"}, func(t *testing.T, e *env) {
+		ctx, x := e.global()
+		e.exec(ctx, "UPDATE account JOIN (SELECT 1 AS id) AS other ON other.id = account.id SET account.n = 5")
+		assert.Equal(t, 1, strings.Count(e.dump("SELECT CONVERT(rollback_info USING utf8mb4) FROM undo_log"), `"beforeImage"`))
+		e.tc.rollback(x)
+	})
 }

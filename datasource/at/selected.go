@@ -127,10 +127,10 @@ func (t *localTx) upsertSelected(ctx context.Context, table *schema.Table, st *s
 		findable[m.row] = true
 	}
 	switch {
-	case len(findable) == len(st.Rows):
-		return t.upsert(ctx, table, st, args, run)
 	case len(findable) == 0 && t.dialect() == schema.MySQL: // which tells the first generated key
 		return t.insertKeyed(ctx, table, st, args, run)
+	case len(findable) == len(st.Rows):
+		return t.upsert(ctx, table, st, args, run)
 	}
 	return nil, &sqlparse.Unsupported{ // other transactions may take keys between those that it generates
 		Reason: "an INSERT … SELECT that changes, replaces or skips rows, some of whose own rows have no value in any unique index",

@@ -477,7 +477,7 @@ func (t *localTx) countUpsert(ctx context.Context, table *schema.Table, st *sqlp
 		if affected > due+int64(met-changed) {
 			return t.keepsOthersOut(ctx) // several of its own rows met the same one
 		}
-		if found, err := t.conn.res.countsFound(ctx); err != nil || found || made == 0 {
+		if found, err := t.conn.res.countsFound(ctx); err != nil || found || made == 0 && st.Selected == nil {
 			return err
 		}
 		if level, err := t.lowIsolation(ctx); err != nil || level == "" {
@@ -511,7 +511,7 @@ func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlpar
 		if err == nil {
 			same, _, err = image.Split(table, same, hit)
 		}
-		if err == nil {
+		if err == nil && assigns(st) {
 			err = t.recordUnchanged(table, same)
 		}
 		if err != nil {
@@ -561,6 +561,11 @@ func (t *localTx) recordMet(ctx context.Context, table *schema.Table, st *sqlpar
 		err = t.record(table, entries[i])
 	}
 	return changed, made, err
+}
+
+// assigns tells whether an INSERT gives values to the rows that it meets. "UPDATE id = id" is MySQL's way to skip them.
+func assigns(st *sqlparse.Statement) bool {
+	return st.Conflict == sqlparse.Replace || slices.ContainsFunc(st.SetTo, func(v sqlparse.Value) bool { return v.Kind != sqlparse.ValueSame })
 }
 
 // followsItself tells whether rows of a table refer to others of it by their primary key, and are deleted or changed when those are deleted.

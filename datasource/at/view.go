@@ -3,7 +3,9 @@ package at
 import (
 	"context"
 	"database/sql/driver"
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -189,15 +191,50 @@ func (t *localTx) changeShown(ctx context.Context, v *view, st *sqlparse.Stateme
 	if along.nested {
 		return nil, &sqlparse.Unsupported{Reason: "a DELETE through the view " + st.Table + " of rows that refer to each other", Remedy: "delete them from the table " + v.table.Name}
 	}
-	if st.Before.SQL == "" || t.dialect() == schema.PostgreSQL { // whose volatile clauses are refused before
+	switch {
+	case t.dialect() == schema.PostgreSQL && st.Kind == sqlparse.Update: // its volatile clauses are refused before
+		result, err = t.updateOnly(ctx, v.table, keys, run)
+	case t.dialect() == schema.PostgreSQL || st.Before.SQL == "":
 		result, err = run(ctx)
-	} else {
+	default:
 		result, err = t.byKeys(ctx, v.key, st, args, shown, text)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if err := t.recordShown(ctx, v, before, along, result); err != nil {
+		t.lost = err
+		return nil, err
+	}
+	return result, nil
+}
+
+// updateOnly runs an UPDATE on PostgreSQL, and sees that it has changed none but the locked rows with these keys: its subqueries may find
+// others by now. Each row that it changes gets a new place in the table.
+func (t *localTx) updateOnly(ctx context.Context, table *schema.Table, keys [][]any, run func(context.Context) (driver.Result, error)) (driver.Result, error) {
+	if len(keys) == 0 {
+		return run(ctx) // the count tells
+	}
+	where, args := image.WhereKeys(t.dialect(), table, keys, 1)
+	query := "SELECT tableoid::text || ctid::text FROM " + table.Quoted(t.dialect()) + " WHERE " + where
+	before, err := t.session().Query(ctx, query+locking(t.dialect()), args...)
+	if err != nil {
+		return nil, err
+	}
+	result, err := run(ctx)
+	if err != nil {
+		return nil, err
+	}
+	places := map[string]bool{}
+	after, err := t.session().Query(ctx, query+locking(t.dialect()), args...)
+	for _, row := range slices.Concat(before, after) {
+		places[text(row[0])] = true
+	}
+	affected, failed := result.RowsAffected()
+	if err = errors.Join(err, failed); err == nil && affected > int64(len(places)-len(before)) {
+		err = fmt.Errorf("%w: table %s: %d rows changed, %d of the imaged ones did", ErrRowsMoved, table.Name, affected, len(places)-len(before))
+	}
+	if err != nil {
 		t.lost = err
 		return nil, err
 	}

@@ -1,7 +1,9 @@
 package at_test
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -83,5 +85,39 @@ func TestLockingTablesWithoutKeys(t *testing.T) {
 			require.True(t, rows.Next(), from)
 			require.NoError(t, rows.Close())
 		}
+	})
+}
+
+// The statement's subquery sees what another transaction has committed since the query for the images, and so chooses another row.
+func TestAnUpdateThroughAViewThatFindsAnotherRow(t *testing.T) {
+	const take = "UPDATE jobs SET state = 'mine' WHERE id = (SELECT min(id) FROM job WHERE state = 'new')"
+	e := openPostgres(t, settings{}, []string{"CREATE TABLE job (id INT PRIMARY KEY, state TEXT)", "INSERT INTO job VALUES (1, 'new'), (2, 'new')",
+		"CREATE VIEW jobs AS SELECT * FROM job"})
+	other, err := e.plain.Begin()
+	require.NoError(t, err)
+	_, err = other.Exec("UPDATE job SET state = 'theirs' WHERE id = 1")
+	require.NoError(t, err)
+	ctx, x := e.global()
+	taken := make(chan error, 1)
+	go func() {
+		_, err := e.db.ExecContext(ctx, take)
+		taken <- err
+	}()
+	require.Eventually(t, func() bool {
+		return e.dump("SELECT COUNT(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'") == "1\n"
+	}, time.Minute, 10*time.Millisecond)
+	require.NoError(t, other.Commit())
+	if err := <-taken; err != nil { // else it was run again
+		require.ErrorIs(t, err, at.ErrRowsMoved)
+	}
+	e.tc.rollback(x)
+	require.Equal(t, "1|theirs\n2|new\n", e.dump("SELECT * FROM job ORDER BY id"))
+}
+
+func TestTooManyValuesForAView(t *testing.T) {
+	onMySQL(t, settings{}, append(slices.Clone(stock), "CREATE VIEW ids AS SELECT id FROM stock"), func(t *testing.T, e *env) {
+		ctx, _ := e.global()
+		_, err := e.db.ExecContext(ctx, "INSERT INTO ids VALUES (70, RAND())")
+		require.Error(t, err)
 	})
 }
