@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
@@ -240,7 +241,7 @@ func TestClusterFollowerStops(t *testing.T) {
 	for _, name := range c.names {
 		c.all[name] = startServerProcess(t, c.data[name], append(c.flags(name), "--answer-timeout", "5m")...)
 	}
-	_, others := c.leader()
+	leads, others := c.leader()
 	follower := c.all[others[0]]
 	service := follower.client(testAction)
 	x := service.begin(longAfter)
@@ -254,6 +255,15 @@ func TestClusterFollowerStops(t *testing.T) {
 	require.Equal(t, 0, follower.exitCode(), "%s", follower.stderr)
 	require.NotContains(t, follower.stderr.String(), "although requests are under way")
 	delete(c.all, others[0])
+
+	// The service of a node that is away may still be carrying its order out, so its branch must not be forgotten.
+	operator := &person{t: t, home: t.TempDir()}
+	for out, began := "", time.Now(); !strings.Contains(out, "with all nodes of the coordinator running"); {
+		var resolved bool
+		out, resolved = operator.does("", "tx", "resolve", x, fmt.Sprint(branch.BranchID), "--reason", "by hand", "--server", c.all[leads].address)
+		require.False(t, resolved, out)
+		require.Less(t, time.Since(began), serverPatience, out)
+	}
 }
 
 // What would make two nodes of one, or one of two, is refused with the reason.

@@ -90,7 +90,7 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 				return nil, err
 			}
 			of := base
-			of.Store, of.Dispatcher, of.Leads = t, lead.Fenced(s.peers, t), true
+			of.Store, of.Dispatcher, of.Leads = t, lead.Fenced(base.Dispatcher, t), true
 			c, err := coordinator.New(ctx, of)
 			if err != nil {
 				return nil, err
