@@ -17,6 +17,7 @@ package connect
 import (
 	"context"
 	nethttp "net/http"
+	"sync"
 
 	goconnect "connectrpc.com/connect"
 
@@ -59,9 +60,26 @@ func (c carrying) Header() nethttp.Header { return c.header }
 func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) goconnect.StreamingClientFunc {
 	return func(ctx context.Context, spec goconnect.Spec) goconnect.StreamingClientConn {
 		conn := next(ctx, spec)
-		write(ctx, conn.RequestHeader()) // sent with the first message
-		return conn
+		again := func() { write(ctx, conn.RequestHeader()) }
+		again() // for later interceptors
+		return &stream{conn, sync.OnceFunc(again)}
 	}
+}
+
+// stream writes the transaction again before its headers leave with the first message: the caller's are added after the interceptors have run.
+type stream struct {
+	goconnect.StreamingClientConn
+	write func()
+}
+
+func (s *stream) Send(message any) error {
+	s.write()
+	return s.StreamingClientConn.Send(message)
+}
+
+func (s *stream) CloseRequest() error {
+	s.write()
+	return s.StreamingClientConn.CloseRequest()
 }
 
 func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) goconnect.StreamingHandlerFunc {

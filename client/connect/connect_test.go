@@ -83,6 +83,9 @@ func TestTheTransactionTravels(t *testing.T) {
 			assert.Equal(t, []string{"1", "2"}, answer.Header()["Seen"], name)
 
 			s := talk.CallBidiStream(ctx)
+			if want != " " {
+				s.RequestHeader().Add("tx_xid", "10.0.0.9:8091:1")
+			}
 			for range 3 {
 				require.NoError(t, s.Send(&text{}))
 				word, err := s.Receive()
