@@ -16,6 +16,7 @@ package gin
 
 import (
 	nethttp "net/http"
+	"reflect"
 
 	gogin "github.com/gin-gonic/gin"
 
@@ -36,7 +37,7 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			c.String(nethttp.StatusBadRequest, "%s", err.Error())
 			return
 		}
-		if ctx != c.Request.Context() {
+		if reflect.ValueOf(ctx).Comparable() && ctx != c.Request.Context() { // the request's own context may be of a type on which != panics
 			c.Request = c.Request.WithContext(ctx)
 			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // for handlers that pass c on as their context
 		}

@@ -105,3 +105,20 @@ func TestWhatCannotBeJoined(t *testing.T) {
 		assert.Equal(t, " ", got)
 	}
 }
+
+// tagged is a context that cannot be compared, as other middleware may make one.
+type tagged struct {
+	context.Context
+	tags map[string]string
+}
+
+func TestARequestWithoutATransactionIsHandledAsItIs(t *testing.T) {
+	gogin.SetMode(gogin.TestMode)
+	sent := httptest.NewRequestWithContext(tagged{t.Context(), map[string]string{}}, "GET", "/", nil)
+	var got *nethttp.Request
+	router := gogin.New()
+	router.Use(qiaogin.Middleware(carry.Policy{}))
+	router.GET("/", func(c *gogin.Context) { got = c.Request })
+	router.ServeHTTP(httptest.NewRecorder(), sent)
+	require.Same(t, sent, got)
+}

@@ -14,6 +14,7 @@ package http
 import (
 	"context"
 	nethttp "net/http"
+	"reflect"
 
 	"github.com/qiao-tx/qiao/client/carry"
 )
@@ -79,7 +80,7 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 			nethttp.Error(w, err.Error(), nethttp.StatusBadRequest)
 			return
 		}
-		if ctx != r.Context() {
+		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() { // the request's own context may be of a type on which != panics
 			r = r.WithContext(ctx)
 		}
 		next.ServeHTTP(w, r)

@@ -248,3 +248,17 @@ func TestHandlersKeepTheirConnection(t *testing.T) {
 	assert.True(t, strings.HasSuffix(string(all), theXID), "%q", all)
 	require.NoError(t, conn.Close())
 }
+
+// tagged is a context that cannot be compared, as other middleware may make one.
+type tagged struct {
+	context.Context
+	tags map[string]string
+}
+
+func TestARequestWithoutATransactionIsPassedOnAsItIs(t *testing.T) {
+	sent := httptest.NewRequestWithContext(tagged{t.Context(), map[string]string{}}, "GET", "/", nil)
+	var got *nethttp.Request
+	next := nethttp.HandlerFunc(func(_ nethttp.ResponseWriter, r *nethttp.Request) { got = r })
+	qiaohttp.Middleware(next, qiaohttp.Config{}).ServeHTTP(httptest.NewRecorder(), sent)
+	require.Same(t, sent, got)
+}
