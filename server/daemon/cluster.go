@@ -145,11 +145,13 @@ type Standing struct {
 	Applied uint64 `json:"applied"`
 	// SilentMillis is how long a follower has not heard of its leader.
 	SilentMillis int64 `json:"silentMillis"`
+	// LeaseExpired: the node names itself as the leader, but another one may lead by now.
+	LeaseExpired bool `json:"leaseExpired,omitempty"`
 }
 
 func standingOf(store *replica.Store) any {
 	r := store.Role()
-	return Standing{r.Name, r.Leader, r.Term, r.Last, r.Applied, r.Silent.Milliseconds()}
+	return Standing{r.Name, r.Leader, r.Term, r.Last, r.Applied, r.Silent.Milliseconds(), r.LeaseExpired}
 }
 
 // clusterMetrics are the metrics of a node of a cluster, whose role is asked for each.

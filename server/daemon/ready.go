@@ -47,7 +47,7 @@ func (s *coordinatorServer) ready() error {
 }
 
 const (
-	// catchUpEvery is how often a starting node compares itself with the leader.
+	// catchUpEvery is how often a node that catches up compares itself with the leader.
 	catchUpEvery = 100 * time.Millisecond
 	// leaderlessAfter is how long no leader may be known before the log says so: longer
 	// than an election takes.
@@ -88,8 +88,20 @@ func (s *coordinatorServer) watchLeader(ctx context.Context) {
 	}
 }
 
-// catchUp waits until this node of a cluster has all that was acknowledged before.
+// catchUp waits until this node of a cluster has all that was acknowledged before, and a vote.
 func (s *coordinatorServer) catchUp(ctx context.Context) {
+	leader, err := s.awaitLeadersLog(ctx, s.node.HasVote)
+	if err != nil {
+		return // the server stops
+	}
+	s.logger.Info("this node has caught up with the cluster", "node", s.node.Role().Name, "leader", leader.Name, "transactions", s.store.Stats().Globals)
+	s.readiness.caughtUp.Store(true)
+	s.compareMembers()
+}
+
+// awaitLeadersLog waits until this node of a cluster has applied all that was acknowledged before the call, and a further condition
+// holds. It returns the leader, which may be this node.
+func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bool) (replica.Member, error) {
 	leaders := s.clientForNodes()
 	tick := time.NewTicker(catchUpEvery)
 	defer tick.Stop()
@@ -105,15 +117,12 @@ func (s *coordinatorServer) catchUp(ctx context.Context) {
 				s.logger.Debug("the leader does not tell which log entry it has applied", "leader", leader.Name, "error", err)
 			}
 		}
-		if leader.Name != "" && (leader.Name == role.Name || leader.Name == of && role.Applied >= target) && s.node.HasVote() {
-			s.logger.Info("this node has caught up with the cluster", "node", role.Name, "leader", leader.Name, "transactions", s.store.Stats().Globals)
-			s.readiness.caughtUp.Store(true)
-			s.compareMembers()
-			return
+		if leader.Name != "" && (leader.Name == role.Name || leader.Name == of && role.Applied >= target) && holds() {
+			return leader, nil
 		}
 		select {
 		case <-ctx.Done():
-			return
+			return replica.Member{}, ctx.Err()
 		case <-tick.C:
 		}
 	}
@@ -142,6 +151,9 @@ func appliedAt(ctx context.Context, client *http.Client, leader replica.Member) 
 	}
 	if is.Leader != leader.Name || is.Node != leader.Name {
 		return 0, fmt.Errorf("node %s says that %q leads", is.Node, is.Leader)
+	}
+	if is.LeaseExpired {
+		return 0, fmt.Errorf("the lease of node %s has expired, so another node may lead", is.Node)
 	}
 	return is.Applied, nil
 }

@@ -357,11 +357,7 @@ func (s *coordinatorServer) start(ctx context.Context, listener net.Listener) co
 		s.work.Go(func() { s.watchDisk(background) })
 		s.work.Go(func() { s.earlier.follow(background, s.clientForNodes()) })
 	}
-	s.work.Go(func() {
-		s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, func(ctx context.Context) (int16, bool) {
-			return undoDays(ctx, s.store, s.cfg.UndoSaveDays, time.Now())
-		})
-	})
+	s.work.Go(func() { s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, s.undoDays) })
 	return background
 }
 

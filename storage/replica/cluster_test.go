@@ -143,6 +143,7 @@ func TestALeaderWhoseDiskHangs(t *testing.T) {
 	answers := make(chan struct{})
 	old.get().Stall(answers)
 	eventually(t, "it notices that it hangs", old.get().Hangs)
+	require.True(t, old.get().Role().LeaseExpired)
 	require.NotEqual(t, old.Name, c.leader(t).Name)
 	close(answers)
 	eventually(t, "it goes on", func() bool { return !old.get().Hangs() })

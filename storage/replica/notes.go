@@ -28,6 +28,11 @@ type has interface {
 	Others(ctx context.Context) ([]storage.Node, error)
 }
 
+// ScanApplied is Scan at any node. At a follower it lacks the transactions whose entries the node has not applied yet.
+func (s *Store) ScanApplied(ctx context.Context, after int64, f func(storage.State) bool) error {
+	return s.state.Scan(ctx, after, f)
+}
+
 // PutNote implements storage.Movable.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 	return s.Apply(ctx, &storage.Batch{Notes: []storage.Note{n}})

@@ -173,6 +173,8 @@ type Role struct {
 	Last, Applied uint64
 	// Silent is how long a follower has not heard of its leader.
 	Silent time.Duration
+	// LeaseExpired: the node names itself as the leader, but another one may lead by now.
+	LeaseExpired bool
 }
 
 // Role returns how this node of a cluster stands.
@@ -185,6 +187,10 @@ func (s *Store) Role() Role {
 	}
 	if heard := time.Duration(s.heard.Load()); heard > 0 && role.Leader != role.Name {
 		role.Silent = clock() - heard
+	}
+	if role.Leader == role.Name {
+		leads := s.leads.Load()
+		role.LeaseExpired = leads == nil || !leads.term.Holds(clock())
 	}
 	return role
 }
