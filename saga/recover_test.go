@@ -391,3 +391,31 @@ func TestSagasOfADeadNode(t *testing.T) {
 		return s.Status == machine.Succeeded
 	}, time.Minute, 20*time.Millisecond)
 }
+
+// The error of a call that Close has cancelled says nothing about the service: the next engine makes the call again.
+func TestACallThatCloseCancelsHasNoResult(t *testing.T) {
+	log := sagalog.NewMemory() // which writes although the context has ended
+	e, err := saga.Open(t.Context(), saga.Config{Store: log})
+	require.NoError(t, err)
+	begun := make(chan struct{})
+	require.NoError(t, e.Func("s", "do", func(ctx context.Context) error {
+		close(begun)
+		<-ctx.Done()
+		return ctx.Err()
+	}))
+	_, err = e.Define(t.Context(), []byte(`{"Name":"m","StartState":"A","Version":"1","States":{
+	  "A":{"Type":"ServiceTask","ServiceName":"s","ServiceMethod":"do"}}}`))
+	require.NoError(t, err)
+	r, err := e.StartAsync(t.Context(), "m", nil, saga.StartOptions{})
+	require.NoError(t, err)
+	<-begun
+	stopped, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Error(t, e.Close(stopped))
+	_, err = r.Wait(t.Context())
+	require.ErrorIs(t, err, saga.ErrClosed)
+	left, err := log.Load(t.Context(), r.ID)
+	require.NoError(t, err)
+	require.Len(t, left.Rows, 1)
+	require.Equal(t, machine.Running, left.Rows[0].Status)
+}

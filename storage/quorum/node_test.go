@@ -27,6 +27,27 @@ func started(t *testing.T, begun, more int) (w *world, leader *member, others []
 	return w, leader, others
 }
 
+// step runs the world for a while, for a test that waits for something. It ends a test that would wait for ever.
+func (w *world) step(t *testing.T, d time.Duration) {
+	t.Helper()
+	w.run(w.now + d)
+	require.NoError(t, w.wrong)
+	require.Less(t, w.now, time.Minute, "what the test waits for has not happened in a simulated minute")
+}
+
+// The next leader is elected at once, in spite of all promises, and the last one may not hear of it.
+func TestALeaderThatGivesItsLeadAwayLosesItsLease(t *testing.T) {
+	w, leader, others := started(t, 3, 0)
+	for _, o := range others {
+		w.cut[[2]uint64{o.id, leader.id}] = true
+	}
+	leader.run(func() { require.NoError(t, leader.node.Transfer(others[0].id)) })
+	for !slices.Contains(w.sure(), others[0]) {
+		w.step(t, time.Millisecond)
+	}
+	require.Len(t, w.sure(), 1)
+}
+
 // Raft's library forwards such a message to the leader, which would have another node lead while its lease lasts.
 func TestNobodyElseGivesTheLeadAway(t *testing.T) {
 	w, leader, others := started(t, 3, 0)
@@ -92,7 +113,7 @@ func TestARefusedChangeOfMembersIsNotUnderWay(t *testing.T) {
 	w.run(w.now + time.Second)
 	for len(leader.standing.Members.Learners) == 0 {
 		leader.run(func() { require.NoError(t, leader.node.ChangeMembers(learns)) })
-		w.run(w.now + time.Second)
+		w.step(t, time.Second)
 	}
 }
 
@@ -118,11 +139,11 @@ func TestTheLeadStaysWhileMembersChange(t *testing.T) {
 				refused++
 			}
 		})
-		w.run(w.now + time.Millisecond)
+		w.step(t, time.Millisecond)
 	}
 	require.Positive(t, refused)
 	for next.standing.Leader != next.id {
-		w.run(w.now + time.Millisecond)
+		w.step(t, time.Millisecond)
 	}
 	leader.node, leader.life = nil, leader.life+1
 	w.run(w.now + 5*time.Second)
@@ -144,7 +165,7 @@ func TestNodesRememberWhoTakesPart(t *testing.T) {
 	w.run(w.now + 5*time.Second)
 	change(raftpb.ConfChangeSingle{Type: raftpb.ConfChangeAddNode, NodeID: comes.id}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: lost.id})
 	for !slices.Contains(leader.standing.Members.Voters, comes.id) || !leader.node.Settled() {
-		w.run(w.now + 1) // the next event
+		w.step(t, 1) // the next event
 	}
 	for _, m := range []*member{leader, stays, comes} {
 		end(m)
@@ -165,7 +186,7 @@ func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 			raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[0].id}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[1].id}))
 	})
 	for !leader.node.alone() {
-		w.run(w.now + time.Millisecond)
+		w.step(t, time.Millisecond)
 	}
 	for _, m := range w.nodes {
 		m.node, m.life = nil, m.life+1
@@ -182,7 +203,7 @@ func TestAStoppedNodeKnowsWhatWasDecided(t *testing.T) {
 	last := others[0]
 	leader.run(func() { require.NoError(t, leader.node.Propose(leader.standing.Leads, make([]byte, 8))) })
 	for len(last.values) == 0 {
-		w.run(w.now + time.Millisecond)
+		w.step(t, time.Millisecond)
 	}
 	require.NoError(t, last.node.Stop())
 	for _, m := range w.nodes {
