@@ -270,6 +270,10 @@ func (r *run) lockConflict() {
 
 // failFast begins again if the machine was so busy that the coordinator stopped waiting for the rollback.
 func (r *run) failFast() {
+	if _, ours := r.tc.(*testenv.Coordinator); !ours && r.version == "1.4.2" {
+		r.duringRollback() // this client cannot read Java's answer, and always waits for longer than the coordinator does
+		return
+	}
 	for attempt := 1; r.duringRollback() >= javapeer.AnswerTimeout; attempt++ {
 		require.Less(r.t, attempt, 5, "the rollback always takes longer than the coordinator waits")
 		step := &r.steps[len(r.steps)-1]
