@@ -115,6 +115,9 @@ func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return
 	}
+	if t.work != nil {
+		t.work.Close()
+	}
 	ctx = t.without(ctx)
 	t.manager.notify(t.hooksNow(), "after completion", func(h Hook) func() {
 		if h.AfterCompletion == nil {

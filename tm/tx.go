@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -118,6 +119,8 @@ type Tx struct {
 	conflict error
 	// slow: the function of Run failed because something in it did not answer in time.
 	slow bool
+	// work is what this process has under way in the transaction.
+	work *inflight.Group
 
 	mu    sync.Mutex
 	hooks []Hook
@@ -166,7 +169,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	if err != nil {
 		return err
 	}
-	t.xid = x
+	t.xid, t.work = x, inflight.Open(x)
 	m.notify(t.hooks, "after begin", func(h Hook) func() { return bind(ctx, h.AfterBegin, t.info()) })
 	return nil
 }
@@ -233,8 +236,7 @@ func (t *Tx) Commit(ctx context.Context) error {
 // commit is Commit but for the end, which it does not tell of.
 func (t *Tx) commit(ctx context.Context) error {
 	if !t.asked.Load() {
-		t.beforeCommit(ctx)
-		if err := t.whyNotCommit(ctx); err != nil {
+		if err := t.prepare(ctx); err != nil {
 			err = errors.Join(err, t.rollback(ctx))
 			t.committed(ctx, err)
 			return err

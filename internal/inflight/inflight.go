@@ -1,0 +1,106 @@
+package inflight
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+)
+
+// ErrSealed means that a write came too late. Callers wrap it in rm.ErrNotActive.
+var ErrSealed = errors.New("its commit was already requested; wait for goroutines before the transaction's function returns")
+
+// groups maps an XID to its *Group. It is process-wide because work can join by the XID alone: through another client,
+// a framework's own context, or xid.NewContext.
+var groups sync.Map
+
+// Group is the set of running operations of one global transaction.
+type Group struct {
+	xid string
+
+	mu       sync.Mutex
+	ops      map[*Op]struct{}
+	sealed   bool
+	idle     chan struct{} // non-nil while Seal waits; closed by the last operation
+	failures Failures
+}
+
+// Failures holds the first error of the awaited writes, and that of the awaited calls.
+type Failures struct{ Write, Call error }
+
+// Op is one running operation. A nil *Op is valid: nobody in this process waits for it.
+type Op struct {
+	group   *Group
+	what    string
+	write   bool
+	awaited bool
+}
+
+// Open starts tracking transaction xid, until Close.
+func Open(xid string) *Group {
+	g := &Group{xid: xid}
+	groups.Store(xid, g)
+	return g
+}
+
+// Close stops finding the group by its XID.
+func (g *Group) Close() { groups.CompareAndDelete(g.xid, g) }
+
+func find(xid string) *Group {
+	v, _ := groups.Load(xid)
+	g, _ := v.(*Group)
+	return g
+}
+
+// StartWrite reports that a change begins in transaction xid; what describes it in errors, as in "a local transaction on
+// orders". Call it before the branch is registered, and Done when the change has become a part of the transaction or has
+// failed. The only error is ErrSealed.
+func StartWrite(xid, what string) (*Op, error) { return find(xid).start(what, true) }
+
+// StartCall reports that a unary call to another service begins in transaction xid. It is never refused, since it may
+// only read.
+func StartCall(xid, what string) *Op {
+	op, _ := find(xid).start(what, false)
+	return op
+}
+
+func (g *Group) start(what string, write bool) (*Op, error) {
+	if g == nil {
+		return nil, nil
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.sealed {
+		return nil, ErrSealed
+	}
+	if g.ops == nil {
+		g.ops = make(map[*Op]struct{})
+	}
+	op := &Op{group: g, what: what, write: write, awaited: g.idle != nil}
+	g.ops[op] = struct{}{}
+	return op, nil
+}
+
+// Done ends the operation; err is non-nil if it failed, was rolled back or is in doubt. Only the first call counts.
+func (op *Op) Done(err error) {
+	if op == nil {
+		return
+	}
+	g := op.group
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if _, running := g.ops[op]; !running {
+		return
+	}
+	delete(g.ops, op)
+	first := &g.failures.Call
+	if op.write {
+		first = &g.failures.Write
+	}
+	if err != nil && op.awaited && *first == nil {
+		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
+	}
+	if len(g.ops) == 0 && g.idle != nil {
+		close(g.idle)
+		g.idle = nil
+	}
+}
