@@ -62,7 +62,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 		return nil, err
 	}
 	// driver.Tx has no context; database/sql means that of BeginTx.
-	return boundTx{commit: func() error { return tx.commitExplicit(ctx) }, rollback: tx.rollback}, nil
+	return boundTx{commit: func() error { return tx.commitExplicit(ctx) }, rollback: tx.rollbackExplicit}, nil
 }
 
 // boundTx is a local transaction as database/sql ends it.
@@ -84,8 +84,10 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 	if err != nil {
 		return nil, err
 	}
-	if script, err := c.script(ctx, query, args); err != nil || script != nil {
-		return c.execScript(ctx, global, script, err)
+	if script, err := c.script(ctx, query, args); err != nil {
+		return nil, err
+	} else if script != nil {
+		return c.execScript(ctx, global, script)
 	}
 	return c.execOne(ctx, global, query, args)
 }
@@ -119,8 +121,10 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	if err != nil {
 		return nil, err
 	}
-	if script, err := c.script(ctx, query, args); err != nil || script != nil {
-		return c.queryScript(ctx, global, script, err)
+	if script, err := c.script(ctx, query, args); err != nil {
+		return nil, err
+	} else if script != nil {
+		return c.queryScript(ctx, global, script)
 	}
 	return c.queryOne(ctx, global, query, args)
 }
@@ -194,7 +198,12 @@ func (c *conn) judge(ctx context.Context, query string) (string, error) {
 }
 
 // exec carries out a statement inside a global transaction.
-func (c *conn) exec(ctx context.Context, global string, st *sqlparse.Statement, args []driver.NamedValue, run func(context.Context) (driver.Result, error)) (driver.Result, error) {
+func (c *conn) exec(ctx context.Context, global string, st *sqlparse.Statement, args []driver.NamedValue, run func(context.Context) (driver.Result, error)) (_ driver.Result, err error) {
+	op, err := c.track(global, changes(st.Kind))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { op.Done(err) }()
 	if err := c.checkArgs(ctx, st, args); err != nil {
 		return nil, err
 	}
@@ -211,7 +220,7 @@ func (c *conn) exec(ctx context.Context, global string, st *sqlparse.Statement, 
 		return run(ctx)
 	}
 	var result driver.Result
-	err := c.alone(ctx, global, func(tx *localTx) (err error) {
+	err = c.alone(ctx, global, func(tx *localTx) (err error) {
 		if result, err = tx.exec(ctx, st, args, run); err != nil {
 			return err
 		}
@@ -224,7 +233,12 @@ func (c *conn) exec(ctx context.Context, global string, st *sqlparse.Statement, 
 }
 
 // query carries out a query inside a global transaction.
-func (c *conn) query(ctx context.Context, global string, st *sqlparse.Statement, args []driver.NamedValue, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+func (c *conn) query(ctx context.Context, global string, st *sqlparse.Statement, args []driver.NamedValue, run func(context.Context) (driver.Rows, error)) (_ driver.Rows, err error) {
+	op, err := c.track(global, changes(st.Kind))
+	if err != nil {
+		return nil, err
+	}
+	defer func() { op.Done(err) }()
 	if err := c.checkArgs(ctx, st, args); err != nil {
 		return nil, err
 	}
@@ -247,7 +261,7 @@ func (c *conn) query(ctx context.Context, global string, st *sqlparse.Statement,
 	// The rows are read at once, and the local transaction ends with them: the caller may
 	// change each on another connection while it reads, as on the plain driver.
 	var rows *wrap.KeptRows
-	err := c.alone(ctx, global, func(tx *localTx) (err error) {
+	err = c.alone(ctx, global, func(tx *localTx) (err error) {
 		if rows, err = wrap.Whole(tx.query(ctx, st, args, run)); err != nil {
 			return err
 		}
@@ -326,6 +340,9 @@ func (c *conn) checkArgs(ctx context.Context, st *sqlparse.Statement, args []dri
 
 // Close closes the connection; the database rolls back what is open.
 func (c *conn) Close() error {
+	if c.tx != nil {
+		defer c.tx.op.Done(errConnClosed)
+	}
 	c.statements.close()
 	return c.inner.Close()
 }

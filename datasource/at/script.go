@@ -19,6 +19,8 @@ type part struct {
 	args []driver.NamedValue
 }
 
+func (p part) writes() bool { return changes(p.st.Kind) }
+
 // script cuts a text of several statements into its parts, all of which AT can protect. It is
 // nil for a single statement. Statements that need no protection stay together: the driver
 // gives their results as it always does.
@@ -106,10 +108,12 @@ func (c *conn) takesScripts(ctx context.Context, withArgs bool) error {
 }
 
 // execScript protects each statement of a text in turn. The answer is that of the last.
-func (c *conn) execScript(ctx context.Context, global string, script []part, err error) (result driver.Result, _ error) {
+func (c *conn) execScript(ctx context.Context, global string, script []part) (result driver.Result, err error) {
+	op, err := c.track(global, slices.ContainsFunc(script, part.writes))
 	if err != nil {
 		return nil, err
 	}
+	defer func() { op.Done(err) }()
 	if len(script) == 1 {
 		p := script[0]
 		return c.exec(ctx, global, p.st, p.args, func(ctx context.Context) (driver.Result, error) {
@@ -142,10 +146,12 @@ func (c *conn) execScript(ctx context.Context, global string, script []part, err
 
 // queryScript is execScript for queries. MySQL answers with the rows of every statement that
 // has any, SQLite with those of the last.
-func (c *conn) queryScript(ctx context.Context, global string, script []part, err error) (driver.Rows, error) {
+func (c *conn) queryScript(ctx context.Context, global string, script []part) (_ driver.Rows, err error) {
+	op, err := c.track(global, slices.ContainsFunc(script, part.writes))
 	if err != nil {
 		return nil, err
 	}
+	defer func() { op.Done(err) }()
 	if len(script) == 1 {
 		p := script[0]
 		return c.query(ctx, global, p.st, p.args, func(ctx context.Context) (driver.Rows, error) {

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -32,6 +33,8 @@ type localTx struct {
 	key string
 	// alone: the transaction is there for one statement only.
 	alone bool
+	// op is what the global commit waits for, from the first write of an explicit transaction on.
+	op *inflight.Op
 	// wait is how long the coordinator may keep a request for global locks.
 	wait time.Duration
 	// isolation is what the application asked for, 0 for the session's own.
@@ -315,7 +318,8 @@ func (t *localTx) wanting(err error, x, lockKey string) error {
 }
 
 // commitExplicit commits a transaction that the user began.
-func (t *localTx) commitExplicit(ctx context.Context) error {
+func (t *localTx) commitExplicit(ctx context.Context) (err error) {
+	defer func() { t.op.Done(err) }()
 	if t.xid == "" {
 		t.conn.tx = nil
 		return t.inner.Commit()
@@ -328,6 +332,12 @@ func (t *localTx) commitExplicit(ctx context.Context) error {
 		})
 		return id, err
 	})
+}
+
+// rollbackExplicit rolls back a transaction that the user began.
+func (t *localTx) rollbackExplicit() error {
+	defer t.op.Done(errRolledBack)
+	return t.rollback()
 }
 
 // commit registers the branch, writes its undo record and commits, in this
