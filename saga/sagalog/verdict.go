@@ -2,10 +2,9 @@ package sagalog
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
-
-	driver "github.com/go-sql-driver/mysql"
 )
 
 // Databases answer in the language of their installation, so an error is known by
@@ -25,24 +24,45 @@ const mysqlDuplicate = 1062
 
 // isDuplicate recognises a violated unique key.
 func isDuplicate(err error) bool {
-	var my *driver.MySQLError
-	if errors.As(err, &my) {
-		return my.Number == mysqlDuplicate
+	if n := mysqlNumber(err); n != 0 {
+		return n == mysqlDuplicate
 	}
 	if code := sqliteCode(err); code != 0 {
 		return slices.Contains(duplicateCodes, code)
 	}
-	// A driver of SQLite without codes: SQLite's texts are never translated.
-	return hasState(err, duplicateStates) || strings.Contains(err.Error(), "UNIQUE constraint failed")
+	// Other drivers of SQLite and MySQL offer only the text.
+	return hasState(err, duplicateStates) ||
+		strings.Contains(err.Error(), "UNIQUE constraint failed") || strings.Contains(err.Error(), "Duplicate entry")
 }
 
 // isValue recognises the refusal of a value, which trying again does not change.
 func isValue(err error) bool {
-	var my *driver.MySQLError
-	if errors.As(err, &my) {
-		return slices.Contains(valueNumbers, my.Number)
+	if n := mysqlNumber(err); n != 0 {
+		return slices.Contains(valueNumbers, n)
 	}
-	return errors.Is(err, driver.ErrPktTooLarge) || slices.Contains(valueCodes, sqliteCode(err)) || hasState(err, valueStates)
+	return slices.Contains(valueCodes, sqliteCode(err)) || hasState(err, valueStates) ||
+		strings.Contains(err.Error(), "packet for query is too large") // the MySQL driver's own refusal
+}
+
+// mysqlNumber returns the number of the MySQLError in err's tree, or 0. It goes by the type's name, so that the driver
+// need not be linked and its forks are understood.
+func mysqlNumber(err error) uint16 {
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct && v.Type().Name() == "MySQLError" {
+		if n := v.FieldByName("Number"); n.CanUint() {
+			return uint16(n.Uint())
+		}
+	}
+	switch err := err.(type) {
+	case interface{ Unwrap() error }:
+		return mysqlNumber(err.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, inner := range err.Unwrap() {
+			if n := mysqlNumber(inner); n != 0 {
+				return n
+			}
+		}
+	}
+	return 0
 }
 
 // hasState compares SQLSTATEs by their beginning.
