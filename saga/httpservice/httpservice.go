@@ -256,6 +256,10 @@ func refusal(request *http.Request, response *http.Response, body []byte) error 
 	if e.Message == "" {
 		e.Message = fmt.Sprintf("%s %s: %s: %.200s", request.Method, request.URL.Redacted(), response.Status, body)
 	}
+	if response.StatusCode == http.StatusMovedPermanently || response.StatusCode == http.StatusFound {
+		e.Message += "; the redirect was not followed, as it may lead to a login page: " +
+			"if it means success, answer 303 or set CheckRedirect in httpservice.Config.Client"
+	}
 	// A gateway that had no answer in time does not know what the service did, and a redirect does not tell.
 	e.NoAnswer = response.StatusCode == http.StatusGatewayTimeout || response.StatusCode == http.StatusBadGateway || response.StatusCode/100 == 3
 	return e

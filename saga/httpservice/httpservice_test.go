@@ -186,3 +186,16 @@ func TestARequestThatWasSentIsInDoubt(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckRedirectAllowsAReceiptBehind302(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(shop))
+	defer server.Close()
+	client, call := server.Client(), saga.Request{Service: server.URL, Method: "shop/login"}
+	_, err := httpservice.New(httpservice.Config{Client: client}).Invoke(t.Context(), call)
+	require.ErrorContains(t, err, "set CheckRedirect")
+
+	client.CheckRedirect = func(*http.Request, []*http.Request) error { return nil }
+	receipt, err := httpservice.New(httpservice.Config{Client: client}).Invoke(t.Context(), call)
+	require.NoError(t, err)
+	assert.Equal(t, "hello", receipt)
+}
