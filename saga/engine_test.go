@@ -88,9 +88,9 @@ const oneStep = `{"Name": "one", "StartState": "A", "Version": "1", "States": {
     "Retry": [{"Exceptions": ["Again"], "MaxAttempts": 2}]},
   "U": {"Type": "ServiceTask", "ServiceName": "s", "ServiceMethod": "undo"}}}`
 
-// The release of format 1 stored a definition whose comment is GBK. Its sagas go on, although Define refuses such a file.
+// The release of format 1 stored a definition whose version is GBK. Its sagas go on, although Define refuses such a file.
 func TestAStoredDefinitionThatIsNotUTF8(t *testing.T) {
-	const text = `{"Name": "old", "Comment": "` + "\xb6\xa9\xb5\xa5" + `", "StartState": "A", "States": {"A": {"Type": "Succeed"}}}`
+	const text = `{"Name": "old", "Version": "` + "\xb6\xa9\xb5\xa5" + `", "StartState": "A", "States": {"A": {"Type": "Succeed"}}}`
 	store := sagalog.NewMemory()
 	_, err := store.Define(t.Context(), sagalog.Definition{ID: "1", Name: "old", Tenant: "shop", Content: text, Created: time.Now()})
 	require.NoError(t, err)

@@ -90,8 +90,8 @@ func newSagaValidateCommand() *cobra.Command {
 		Short: "Report every mistake in state machines, with its JSON path",
 		Long: `validate reads state machines and reports every mistake: invalid JSON, states
 that do not exist, endless loops, expressions that cannot be parsed. Each
-line names the file, the line, the column and the JSON path. A warning is for something
-without effect, such as an unused key.`,
+line names the file, the line, the column and the JSON path. A warning is for a likely
+mistake, such as an unused key or ^ in a script.`,
 		Example: `  qiao saga validate order.json payment.json
   qiao saga validate --json *.json | jq 'select(.valid | not)'`,
 		Args: sagaFiles,

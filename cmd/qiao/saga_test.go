@@ -146,3 +146,13 @@ func TestSagaTables(t *testing.T) {
 		assert.Equal(t, string(script), out)
 	}
 }
+
+func TestSagaValidateWarnsOfXOR(t *testing.T) {
+	t.Parallel()
+	file := filepath.Join(t.TempDir(), "power.json")
+	const text = `{"Name": "m", "StartState": "A", "States": {"A": {"Type": "ScriptTask", "ScriptContent": "10 ^ 2"}}}`
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
+	out, err := runSaga("validate", file)
+	require.NoError(t, err)
+	assert.Contains(t, out, "write ** for a power (warning)")
+}

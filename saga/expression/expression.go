@@ -76,7 +76,8 @@ func (e *Expression) Eval(root any) (any, error) {
 	if e.Kind != Evaluated {
 		return nil, fmt.Errorf("%q has no value of its own", e.Text)
 	}
-	v, err := run(e.tree, root, &work{maxWork})
+	w := &work{left: maxWork}
+	v, err := w.finish(run(e.tree, root, w))
 	if err != nil {
 		return nil, fmt.Errorf("%q: %w", e.Text, err)
 	}

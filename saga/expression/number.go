@@ -119,7 +119,7 @@ func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a,
 		}
 		x, y, err := operands(a, sign)
 		if err != nil {
-			return nil, err
+			return nil, withFloat(err, a, float)
 		}
 		v, err := result(of(x, x, y), isWhole(a[0]) && isWhole(a[1]))
 		if err != nil {
@@ -168,8 +168,10 @@ func divide(a []any) (any, error) {
 		return result(truncated(x), true)
 	}
 	f, _ := x.Float64()
-	return settle(f, a, func(x, y float64) float64 { return x / y }), nil
+	return settle(f, a, divideFloats), nil
 }
+
+func divideFloats(x, y float64) float64 { return x / y }
 
 // quotient is Groovy's division, which is that of BigDecimals for whole numbers as well. A
 // fraction that does not end is rounded (org.codehaus.groovy.runtime.typehandling.BigDecimalMath).
@@ -199,7 +201,7 @@ func quotient(a []any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return settle(v, a, func(x, y float64) float64 { return x / y }), nil
+	return settle(v, a, divideFloats), nil
 }
 
 // extent counts the digits of a number whose decimals end, and those behind the point.
@@ -239,11 +241,11 @@ func truncated(r *big.Rat) *big.Rat { return new(big.Rat).SetInt(new(big.Int).Qu
 func power(a []any) (any, error) {
 	x, y, err := operands(a, "^")
 	if err != nil {
-		return nil, err
+		return nil, withFloat(err, a, math.Pow)
 	}
 	if isWhole(a[0]) && isWhole(a[1]) && y.Sign() >= 0 {
 		if !y.Num().IsInt64() || int64(x.Num().BitLen())*y.Num().Int64() > 4*maxDigits {
-			return nil, errors.New("the result of ^ is too large")
+			return nil, withFloat(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
 		return result(new(big.Rat).SetInt(new(big.Int).Exp(x.Num(), y.Num(), nil)), true)
 	}
@@ -251,7 +253,7 @@ func power(a []any) (any, error) {
 	g, _ := y.Float64()
 	f = math.Pow(f, g)
 	if math.IsNaN(f) || math.IsInf(f, 0) {
-		return nil, fmt.Errorf("%s ^ %s is no number", Describe(a[0]), Describe(a[1]))
+		return nil, nonFinite{fmt.Errorf("%s ^ %s is no number", Describe(a[0]), Describe(a[1])), f}
 	}
 	return f, nil
 }
@@ -273,6 +275,9 @@ func rounded(up bool) func(a []any) (any, error) {
 			return nil, fmt.Errorf("%s is no number", Describe(v))
 		}
 		r, err := exact(v)
+		if f, ok := v.(float64); ok && !Finite(f) {
+			return nil, nonFinite{err, f}
+		}
 		if err != nil {
 			return nil, err
 		}

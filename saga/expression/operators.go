@@ -24,7 +24,7 @@ var springLevels = [][]operator{
 	{{"&&", "and", nil}},
 	comparisons,
 	sums,
-	{{"*", "", multiply}, {"/", "div", divide}, {"%", "mod", remainder}},
+	{{"*", "", multiply}, {"/", "div", orFloat(divide, divideFloats)}, {"%", "mod", orFloat(remainder, math.Mod)}},
 	{{"^", "", wholePower}},
 }
 
@@ -35,7 +35,7 @@ var groovyLevels = [][]operator{
 	{{"^", "", exclusiveOr}},
 	comparisons,
 	sums,
-	{{"*", "", multiply}, {"/", "", quotient}, {"%", "", remainder}},
+	{{"*", "", multiply}, {"/", "", orFloat(quotient, divideFloats)}, {"%", "", orFloat(remainder, math.Mod)}},
 	{{"**", "", power}},
 }
 
@@ -130,23 +130,22 @@ func equal(a, b any) bool {
 		return false
 	}
 	if isNumber(a) && isNumber(b) {
-		return compareNumbers(a, b) == 0
+		return !isNaN(a) && !isNaN(b) && compareNumbers(a, b) == 0
 	}
 	return a == b
 }
 
+// compareNumbers takes NaN as neither less nor greater than any number.
 func compareNumbers(a, b any) int {
-	if isInfinite(a) || isInfinite(b) {
+	if isNaN(a) || isNaN(b) {
+		return 0
+	}
+	if !Finite(a) || !Finite(b) {
 		x, _ := toFloat(a)
 		y, _ := toFloat(b)
 		return cmp.Compare(x, y)
 	}
 	return exactjson.Compare(json.Number(written(a)), json.Number(written(b)))
-}
-
-func isInfinite(v any) bool {
-	f, ok := v.(float64)
-	return ok && math.IsInf(f, 0)
 }
 
 func comparison(holds func(order int) bool) func(a []any) (any, error) {

@@ -30,7 +30,7 @@ func apply(f func(a []any) (any, error), arguments ...node) node {
 		if err := s.evaluate(arguments, values); err != nil {
 			return nil, err
 		}
-		return f(values)
+		return s.work.tolerate(f(values))
 	}
 }
 

@@ -3,6 +3,7 @@ package expression
 import (
 	"fmt"
 	"maps"
+	"slices"
 )
 
 // Script is a parsed script of a ScriptTask, in the part of Groovy that glues
@@ -33,6 +34,12 @@ func ParseScript(source string) (*Script, error) {
 	return &Script{body: body}, nil
 }
 
+// UsesXOR reports whether a script has the operator ^, which is easily mistaken for the power that it is in expressions.
+func UsesXOR(source string) bool {
+	tokens, _ := lex(source, true) // ParseScript reports the error
+	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == sign && t.text == "^" })
+}
+
 // Run executes the script with variables, which it does not change. The result
 // is that of return, or of the last statement.
 func (s *Script) Run(variables map[string]any) (any, error) {
@@ -40,8 +47,9 @@ func (s *Script) Run(variables map[string]any) (any, error) {
 	if own == nil {
 		own = map[string]any{}
 	}
-	result, _, err := execute(s.body, own, &work{maxWork})
-	return result, err
+	w := &work{left: maxWork}
+	result, _, err := execute(s.body, own, w)
+	return w.finish(result, err)
 }
 
 // statement is one of: an expression or assignment, return, throw, if.

@@ -4,7 +4,11 @@ import "errors"
 
 // work is what an evaluation may still do. Selections in selections, and values that
 // are put into each other, would else grow beyond any bound.
-type work struct{ left int }
+type work struct {
+	left int
+	// nonFinite is why the evaluation first came to NaN or an infinity.
+	nonFinite error
+}
 
 // maxWork is about the number of values that an evaluation may look at, and of the bytes
 // of their texts.

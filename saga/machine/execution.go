@@ -21,6 +21,8 @@ type Settings struct {
 	NewID func(sequence string) string
 	// Location is the zone in which the log keeps times. Nil is UTC.
 	Location *time.Location
+	// FiniteOnly is set if the log cannot store an infinite number.
+	FiniteOnly bool
 }
 
 // after returns when a run began that came after another one, by the clock of the log: a little later, and where summer time has ended
@@ -131,10 +133,15 @@ func withoutNull(m map[string]any) map[string]any {
 	return own
 }
 
-// assign gives variables their new values. Null removes a variable.
-func assign(vars, values map[string]any) {
-	maps.Copy(vars, values)
-	maps.DeleteFunc(vars, func(_ string, v any) bool { return v == nil })
+// update gives variables their new values. Null removes a variable, unless the machine keeps it.
+func (x *Execution) update(vars, values map[string]any) {
+	for name, v := range values {
+		if v != nil {
+			vars[name] = v
+		} else if !x.program.Machine.KeepVariablesOnNull {
+			delete(vars, name)
+		}
+	}
 }
 
 // Variables returns the variables as they are. The caller must not change them.

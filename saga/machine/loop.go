@@ -213,7 +213,7 @@ func (x *Execution) endLoop() {
 	var failure *Failure
 	for _, n := range slices.Sorted(maps.Keys(l.runs)) {
 		run := l.runs[n]
-		results = append(results, loopOutput(l.state, run))
+		results = append(results, x.loopOutput(l.state, run.row))
 		if failure == nil {
 			failure = run.failed
 		}
@@ -269,12 +269,8 @@ func (x *Execution) forAnotherItem(r *Row, n int) bool {
 	return r.Type == statelang.SubStateMachine || !reflect.DeepEqual(item, x.loop.items[n])
 }
 
-func loopOutput(s *state, run *iteration) map[string]any {
-	var result any
-	if run.row != nil {
-		result = run.row.Output
-	}
-	values, err := outputs(s, result)
+func (x *Execution) loopOutput(s *state, r *Row) map[string]any {
+	values, err := x.outputs(s, r)
 	if err == nil {
 		return values
 	}

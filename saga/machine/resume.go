@@ -60,8 +60,8 @@ func (x *Execution) replay() error {
 		if r.Output == nil || !r.Finished() {
 			continue
 		}
-		if values, err := outputs(s, r.Output); err == nil { // else the saga ended there, without them
-			assign(x.vars, values)
+		if values, err := x.outputs(s, r); err == nil { // else the saga ended there, without them
+			x.update(x.vars, values)
 		}
 	}
 	return nil
@@ -73,7 +73,7 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.mode = mode
 	i := x.Instance
 	x.wentOn = i.Status == Running
-	assign(x.vars, params)
+	x.update(x.vars, params)
 	if len(params) > 0 {
 		x.snapshot = true
 	}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -320,7 +321,7 @@ func (x *Execution) done(t *task) {
 
 // assign sets the variables that Output names.
 func (x *Execution) assign(t *task) *Failure {
-	values, err := outputs(t.state, t.row.Output)
+	values, err := x.outputs(t.state, t.row)
 	if err != nil {
 		return fault(fmt.Sprintf("state %s: Output: %v", t.state.Name, err))
 	}
@@ -330,15 +331,22 @@ func (x *Execution) assign(t *task) *Failure {
 	if len(values) > 0 && !x.persisted(t.state) {
 		x.snapshot = true
 	}
-	assign(x.vars, values)
+	x.update(x.vars, values)
 	return nil
 }
 
-// outputs computes the values that a result gives to variables.
-func outputs(s *state, result any) (map[string]any, error) {
+// outputs computes the values that the result of a run gives to variables. r is nil if the run could not begin.
+func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
+	var result any
+	if r != nil {
+		result = r.Output
+	}
 	values := make(map[string]any, len(s.output))
 	for _, o := range s.output {
 		v, err := evaluate(o.value, result, func(string) string { return "" })
+		if err == nil && x.settings.FiniteOnly && x.program.Machine.Persist && !expression.Finite(v) {
+			err = errors.New("the log cannot store an infinite number; test the divisor first")
+		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", o.name, err)
 		}

@@ -124,7 +124,12 @@ func (x *Execution) varsOf(r *Row, s *state, element int) map[string]any {
 		return o != r && o.Name == r.Name && o.Output != nil && !o.Superseded && !o.IsCompensation()
 	}
 	if element >= 0 && r.Output != nil || element < 0 && slices.ContainsFunc(x.Rows, otherOutput) {
-		assign(vars, loopOutput(s, &iteration{row: r}))
+		if r.Output == nil { // even a machine that keeps variables must not undo this run with the outputs of another
+			for _, o := range s.output {
+				delete(vars, o.name)
+			}
+		}
+		x.update(vars, x.loopOutput(s, r))
 	}
 	if element >= 0 && s.Loop != nil {
 		if v, ok := x.elementOf(r, s, element); ok {

@@ -34,13 +34,16 @@ type Machine struct {
 	// IsCompensatePersistModeUpdate): a retry or repeated compensation reuses the
 	// row of the one before instead of adding one. Nil: the engine's default.
 	RetryUpdate, CompensateUpdate *bool
+	// KeepVariablesOnNull makes a null in an Output, or in the parameters of Forward or Compensate, leave its
+	// variable as it is instead of removing it.
+	KeepVariablesOnNull bool `json:",omitempty"`
 
 	States map[string]*State
 	// Order lists the names of the states as the text does.
 	Order []string
 	// Content is the text that was parsed.
 	Content string
-	// Warnings are oddities that change nothing, such as unknown keys.
+	// Warnings are likely mistakes that do not keep the machine from running, such as unknown keys.
 	Warnings []Problem
 
 	places map[string]location

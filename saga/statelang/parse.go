@@ -1,12 +1,15 @@
 package statelang
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/textfile"
+	"github.com/qiao-tx/qiao/saga/expression"
 )
 
 // Parse reads a definition, also from a file in UTF-16 or with a byte-order mark. A
@@ -14,9 +17,33 @@ import (
 // once.
 func Parse(data []byte) (*Machine, error) {
 	text, err := textfile.Decode(data)
-	if err != nil {
+	if err == nil {
+		return parse(text)
+	}
+	// Bytes that are not UTF-8 are harmless if the machine does the same whatever they stand for, as in comments.
+	data = bytes.TrimPrefix(data, []byte("\uFEFF"))
+	m, _ := parse(bytes.ToValidUTF8(data, []byte("\uFFFD")))
+	other, _ := parse(bytes.ToValidUTF8(data, []byte("?")))
+	if m == nil || other == nil || !reflect.DeepEqual(behaviour(*m), behaviour(*other)) {
 		return nil, &Error{Problems: []Problem{{Path: "$", Text: err.Error()}}}
 	}
+	m.Warnings = append(m.Warnings, Problem{Path: "$", Text: err.Error()})
+	return m, nil
+}
+
+// behaviour returns a machine without the parts that only people read.
+func behaviour(m Machine) Machine {
+	states := make(map[string]*State, len(m.States))
+	for name, s := range m.States {
+		bare := *s
+		bare.Comment = ""
+		states[name] = &bare
+	}
+	m.States, m.Comment, m.Content, m.Warnings, m.places = states, "", "", nil, nil
+	return m
+}
+
+func parse(text []byte) (*Machine, error) {
 	plain := strict(text)
 	root, problem := read(plain)
 	if problem != nil {
@@ -92,6 +119,7 @@ func (p *parser) machine(root *node) *Machine {
 	m.RecoverStrategy = RecoverStrategy(f.oneOf("RecoverStrategy", string(Compensate), string(Forward)))
 	m.Persist = f.flag("IsPersist") == nil || *f.flag("IsPersist")
 	m.RetryUpdate, m.CompensateUpdate = f.flag("IsRetryPersistModeUpdate"), f.flag("IsCompensatePersistModeUpdate")
+	m.KeepVariablesOnNull = f.is("KeepVariablesOnNull")
 	states := f.object("States")
 	f.done()
 	if m.Name == "" {
@@ -162,6 +190,10 @@ func (p *parser) state(name string, n *node) *State {
 		s.ScriptType, s.ScriptContent = f.text("ScriptType"), f.text("ScriptContent")
 		if s.ScriptType == "" {
 			s.ScriptType = "groovy"
+		}
+		if s.ScriptType == "groovy" && expression.UsesXOR(s.ScriptContent) {
+			p.note(&p.warnings, child(n.path, "ScriptContent"), n.get("ScriptContent"),
+				"^ is the exclusive or in a script, so 10 ^ 2 is 8; write ** for a power")
 		}
 		s.Persist, s.ForUpdate, s.ForCompensation = false, false, false
 	case SubStateMachine:

@@ -131,3 +131,18 @@ func TestEncodings(t *testing.T) {
 	_, err = statelang.Parse(data)
 	assert.ErrorContains(t, err, "line 1: the byte 0xB6 there is not UTF-8; the text may be saved as GBK")
 }
+
+func TestBytesThatAreNotUTF8(t *testing.T) {
+	const text = `{"Name": "m<name>", "Comment": "<comment>", "Author": "<unread>", "StartState": "A", /* <remark> */ "States": {
+	  "A": {"Type": "ServiceTask", "Comment": "<state>", "Input": [{"Comment": "<value>"}], "Status": {"#root == '<rule>'": "SU"}}}}`
+	for place, harmless := range map[string]bool{"<comment>": true, "<unread>": true, "<remark>": true, "<state>": true,
+		"<name>": false, "<value>": false, "<rule>": false} {
+		m, err := statelang.Parse([]byte(strings.Replace(text, place, "caf\xE9", 1)))
+		if !harmless {
+			assert.ErrorContains(t, err, "0xE9 there is not UTF-8", place)
+			continue
+		}
+		require.NoError(t, err, place)
+		assert.Equal(t, strings.Replace(text, place, "caf\uFFFD", 1), m.Content, "every log can store it")
+	}
+}

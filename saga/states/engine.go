@@ -56,6 +56,9 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 	if err != nil {
 		return nil, err
 	}
+	for _, w := range m.Warnings {
+		e.Logger.Warn("saga: a state machine may have a mistake", "machine", m.Name, "warning", w.String())
+	}
 	e.keep(&program{Program: compiled, id: d.ID}, true)
 	return m, nil
 }
@@ -197,6 +200,7 @@ func (e *Engine) settings() machine.Settings {
 	if store, ok := e.Store.(sagalog.Local); ok {
 		s.Location = store.Location()
 	}
+	_, s.FiniteOnly = e.Store.(sagalog.Checker)
 	return s
 }
 

@@ -1,0 +1,74 @@
+package expression
+
+import (
+	"cmp"
+	"math"
+	"slices"
+)
+
+// nonFinite is the error of exact arithmetic where floating point has NaN or an infinity. The evaluation goes on with
+// value, and fails with the error only if its result is not finite either.
+type nonFinite struct {
+	error
+	value float64
+}
+
+// orFloat returns an operator that falls back on floating point where op fails. Integers have no infinity.
+func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
+	return func(a []any) (any, error) {
+		v, err := op(a)
+		if err == nil || isWhole(a[0]) && isWhole(a[1]) {
+			return v, err
+		}
+		return nil, withFloat(err, a, float)
+	}
+}
+
+// withFloat makes err a nonFinite if an operand or the floating-point result is not finite.
+func withFloat(err error, a []any, float func(x, y float64) float64) error {
+	x, errX := toFloat(a[0])
+	y, errY := toFloat(a[1])
+	if f := float(x, y); errX == nil && errY == nil && !Finite([]any{x, y, f}) {
+		return nonFinite{err, f}
+	}
+	return err
+}
+
+// tolerate turns a nonFinite into its value, and remembers the first for finish.
+func (w *work) tolerate(v any, err error) (any, error) {
+	if n, ok := err.(nonFinite); ok {
+		w.nonFinite = cmp.Or(w.nonFinite, n.error)
+		return n.value, nil
+	}
+	return v, err
+}
+
+// finish checks the result of a whole expression or script.
+func (w *work) finish(v any, err error) (any, error) {
+	if err == nil && w.nonFinite != nil && !Finite(v) {
+		return nil, w.nonFinite
+	}
+	return v, err
+}
+
+// Finite reports whether a value is free of NaN and infinities, which JSON cannot hold.
+func Finite(v any) bool {
+	switch v := v.(type) {
+	case float64:
+		return !math.IsNaN(v) && !math.IsInf(v, 0)
+	case []any:
+		return !slices.ContainsFunc(v, func(item any) bool { return !Finite(item) })
+	case map[string]any:
+		for _, item := range v {
+			if !Finite(item) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+func isNaN(v any) bool {
+	f, ok := v.(float64)
+	return ok && math.IsNaN(f)
+}
