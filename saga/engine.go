@@ -59,6 +59,10 @@ func (e *Engine) able(ctx context.Context, id string) bool {
 // Close refuses new sagas and waits for those that run. When ctx ends first, they
 // are stopped where they are: an engine on the same log goes on with them. It does
 // not wait for sagas in code that wait for a time or a signal.
+//
+// Close returns within a second of the end of ctx, even if a step ignores its context.
+// Unfinished sagas with no call in flight are released to other nodes, so close the
+// engine before its store.
 func (e *Engine) Close(ctx context.Context) error { return e.driver.Close(ctx) }
 
 // Define reads a state machine and keeps it in the store: instances refer to the

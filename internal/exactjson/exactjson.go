@@ -36,7 +36,12 @@ func withFraction(v any) (any, bool) {
 // means the same in another form, with into as if it had been empty: 1e2 and 100.0 for
 // an integer, a text with JSON in it for what is no text, a number or boolean for a
 // text, Java's ways to write a date for a time. The error is that of encoding/json.
-func Unmarshal(data []byte, into any) error {
+func Unmarshal(data []byte, into any) error { return unmarshal(data, into, decode) }
+
+// UnmarshalFloats is Unmarshal, except that each number in an any is a float64, as with encoding/json.
+func UnmarshalFloats(data []byte, into any) error { return unmarshal(data, into, json.Unmarshal) }
+
+func unmarshal(data []byte, into any, decode func([]byte, any) error) error {
 	err := decode(data, into)
 	if err == nil || errors.As(err, new(*json.SyntaxError)) || errors.As(err, new(*json.InvalidUnmarshalError)) {
 		return err

@@ -5,6 +5,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
+	mathrand "math/rand/v2"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -32,6 +34,31 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) {
 var errInSaga = errors.New("a step of a saga cannot have a branch, as nothing would confirm or undo it: " +
 	"make the call in a transaction of its own (tm.RequiresNew), and undo it in the step's compensation")
 
+type compensatedKey struct{}
+
+// WithCompensation declares that the saga step which ctx belongs to has a compensation that undoes all its work.
+// Compensable calls are then allowed in the step; their own Compensate is never called. A saga's engine declares this
+// for the functions of its process. A service that a step calls over the network has to do so itself.
+func WithCompensation(ctx context.Context) context.Context {
+	return context.WithValue(ctx, compensatedKey{}, xid.FromContext(ctx))
+}
+
+// inSagaStep is Register in a step of a saga. The coordinator is not told: it sends no phase-two request for such a
+// branch, and refuses one while it retries the saga.
+func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
+	if b.Type != protocol.TypeSagaAnnotation {
+		return ctx, errInSaga
+	}
+	if ctx.Value(compensatedKey{}) != b.XID {
+		return ctx, fmt.Errorf("%w; if that compensation exists, action.WithCompensation allows the call", errInSaga)
+	}
+	if ctx.Err() != nil { // the step is over, and may have been undone
+		return ctx, context.Cause(ctx)
+	}
+	b.ID = 1 + mathrand.Int64N(math.MaxInt64) // the fence tells calls apart by it
+	return context.WithValue(WithBranch(ctx, b), sharingKey{}, &sharing{branch: b}), nil
+}
+
 // Register registers a branch of the transaction that ctx carries, and returns
 // the context for its phase one.
 func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, env Environment, arg any) (context.Context, error) {
@@ -39,14 +66,14 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	if b.XID == "" {
 		return ctx, ErrNoTransaction
 	}
-	if xid.BranchType(ctx) == xid.TypeSaga {
-		return ctx, errInSaga
-	}
 	data, err := Encode(env, arg)
 	if err != nil {
 		return ctx, err
 	}
 	b.ApplicationData = data
+	if xid.BranchType(ctx) == xid.TypeSaga {
+		return inSagaStep(ctx, b)
+	}
 	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
 		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: rand.Text(),
 	})
@@ -81,6 +108,9 @@ func Share[T any](ctx context.Context, arg T) error {
 	s, ok := ctx.Value(sharingKey{}).(*sharing)
 	if b, inside := BranchFrom(ctx); !ok || !inside || b.ID != s.branch.ID {
 		return errors.New("share an argument with phase two: call it in phase one, with the context given there")
+	}
+	if s.coordinator == nil { // in a step of a saga there is no phase two
+		return nil
 	}
 	data, err := Encode(s.env, arg)
 	if err == nil {

@@ -144,6 +144,9 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 	cmd := &command{place: c.place(history.Step, name)}
 	run := c.s.run
 	cmd.do = func(ctx context.Context) ended {
+		if undo != nil {
+			ctx = run.Compensated(ctx)
+		}
 		var text string
 		err := run.Guard(ctx, driver.CallOf(run.inst.ID, name, cmd.row.ID, false), "step "+name, func(ctx context.Context) error {
 			v, err := do(ctx)

@@ -187,7 +187,7 @@ func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 // goOn is restart for a saga that is to go on. Its function may have done more after the step had failed that is to be repeated: then
 // it cannot, and stays as it is, so that it can be undone.
 func (e *Engine) goOn(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
-	b, err := restart(log, p, false)
+	b, err := e.restart(log, p, false)
 	if err != nil || b == nil || len(b.Again) == 0 {
 		return b, err
 	}
@@ -215,7 +215,7 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		if !may(log.Instance) {
 			return nil, nil
 		}
-		return restart(log, p, true)
+		return e.restart(log, p, true)
 	}))
 }
 
@@ -227,7 +227,7 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 		if undone == nil || !undone.Finished() || undone.Status == machine.Succeeded {
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
 		}
-		b, err := restart(log, p, true)
+		b, err := e.restart(log, p, true)
 		if err == nil && b != nil {
 			undone.Status, undone.Ended = machine.Succeeded, log.Instance.Updated
 			b.Done = append(b.Done, undone)
@@ -262,9 +262,9 @@ func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, erro
 }
 
 // restart returns what takes an instance up again, or nil if nothing is to be done.
-func restart(log *machine.Log, p *Program, undo bool) (*machine.Batch, error) {
+func (e *Engine) restart(log *machine.Log, p *Program, undo bool) (*machine.Batch, error) {
 	i := log.Instance
-	if err := driver.Taken(i, p.Timeout); err != nil {
+	if err := e.Busy(i, p.Timeout); err != nil {
 		return nil, err
 	}
 	var again []*machine.Row

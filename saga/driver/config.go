@@ -59,6 +59,10 @@ type Config struct {
 	ErrorNames map[string]error
 	// Logger gets what nobody else is told. Default slog.Default().
 	Logger *slog.Logger
+	// FloatNumbers decodes each number in an any as a float64, as encoding/json does, which
+	// loses digits beyond 2^53. By default an integer is an int64. The variables of state
+	// machines keep their types.
+	FloatNumbers bool
 }
 
 func (c *Config) complete() error {

@@ -106,9 +106,10 @@ func (d *Driver) unanswered(err error) bool {
 
 // Branch returns the id of a new run of a state: that of a branch under a
 // coordinator, which keeps the data with it. Branches are there to be looked at, so
-// that the saga goes on without one while no coordinator answers.
+// that the saga goes on without one while no coordinator answers, or when it takes no more.
 func (t Transaction) Branch(ctx context.Context, state, data string) (string, error) {
-	if t.XID == "" || t.NoBranches || t.isAlone() {
+	life := t.Life(t.XID)
+	if t.XID == "" || t.NoBranches || t.isAlone() || life != nil && life.full.Load() {
 		return t.RowID(), nil
 	}
 	id, err := t.Coordinator.RegisterBranch(ctx, rm.Registration{
@@ -117,6 +118,12 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 	})
 	if t.unanswered(err) {
 		t.Logger.Info("saga: no coordinator answers; states run without branches", "saga", t.XID, "state", state, "for", alone, "error", err)
+		return t.RowID(), nil
+	}
+	if err != nil && strings.Contains(err.Error(), "as many as max-branches allows") { // Seata's protocol has no code for it
+		if life != nil && !life.full.Swap(true) {
+			t.Logger.Info("saga: max-branches is reached; further states run without branches", "saga", t.XID, "state", state)
+		}
 		return t.RowID(), nil
 	}
 	if err != nil {

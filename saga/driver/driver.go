@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -32,6 +33,10 @@ type Driver struct {
 	closing, closed bool
 	// refused is why this process could not go on with sagas that have not ended.
 	refused map[string]error
+	// idle has Life.held of this node's sagas that have stopped without an end.
+	idle map[string]time.Time
+	// releasing is the lock of releaseIdle.
+	releasing chan struct{}
 	// park is closed when closing begins.
 	park chan struct{}
 	// work are the goroutines of the driver and its engines.
@@ -49,6 +54,12 @@ type Life struct {
 	unlogged bool
 	// missed: Recover has found the saga claimed. Whoever has claimed it may not go on with it.
 	missed bool
+	// held is the Instance.Updated with which this node got the saga; zero if it has not.
+	held time.Time
+	// released: TakeUp found that no node runs it.
+	released bool
+	// full: its transaction takes no more branches.
+	full atomic.Bool
 	// err is why the saga has stopped without an end.
 	err error
 }
@@ -58,7 +69,11 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	d := &Driver{Config: cfg, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{}, refused: map[string]error{}, park: make(chan struct{})}
+	d := &Driver{Config: cfg, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{},
+		refused: map[string]error{}, idle: map[string]time.Time{}, releasing: make(chan struct{}, 1), park: make(chan struct{})}
+	if store, ok := d.Store.(sagalog.Releaser); ok {
+		store.AdoptExcept(d.hasRefused)
+	}
 	d.rows.Store(uint64(rand.Uint32())) // apart from other drivers
 	// A driver that has just ended may have given ids of this millisecond to rows of the sagas that this one goes on with.
 	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
@@ -69,12 +84,17 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	return d, nil
 }
 
+// closeGrace is how long Close waits for cancelled calls to return, and for their sagas to be released.
+const closeGrace = time.Second
+
 // Close refuses new sagas and waits for those that run, and for the work of Background.
-// When ctx ends first, they are stopped where they are.
+// When ctx ends first, they are stopped where they are. Each unfinished saga is released
+// as soon as it has no call in flight.
 func (d *Driver) Close(ctx context.Context) error {
 	d.mu.Lock()
 	if !d.closing {
 		close(d.park)
+		d.work.Go(d.releaseIdle)
 	}
 	d.closing = true
 	if d.stopAdopting != nil {
@@ -95,7 +115,10 @@ func (d *Driver) Close(ctx context.Context) error {
 		l.stop()
 	}
 	d.mu.Unlock()
-	<-done
+	select {
+	case <-done:
+	case <-time.After(closeGrace):
+	}
 	return err
 }
 
@@ -122,6 +145,14 @@ func (d *Driver) Background(f func()) {
 	if !d.closing {
 		d.work.Go(f)
 	}
+}
+
+// Unmarshal decodes JSON for code of the application, as Config.FloatNumbers says.
+func (d *Driver) Unmarshal(data []byte, into any) error {
+	if d.FloatNumbers {
+		return exactjson.UnmarshalFloats(data, into)
+	}
+	return exactjson.Unmarshal(data, into)
 }
 
 // Definition reads what a saga runs.
@@ -174,8 +205,8 @@ func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) 
 	return of, nil
 }
 
-// release ends a claim.
-func (d *Driver) release(id string) *Life {
+// unclaim ends a claim.
+func (d *Driver) unclaim(id string) *Life {
 	d.mu.Lock()
 	defer d.work.Done()
 	defer d.mu.Unlock()
@@ -184,19 +215,6 @@ func (d *Driver) release(id string) *Life {
 	close(l.done)
 	delete(d.running, id)
 	return l
-}
-
-// leave is release. If the saga was stopped where it was, the driver looks for it later, or remembers why it would be in vain.
-func (d *Driver) leave(id string, err error) {
-	l := d.release(id)
-	if errors.Is(err, ErrChanged) || errors.Is(err, ErrNotRegistered) {
-		d.mu.Lock()
-		d.refused[id] = err
-		d.mu.Unlock()
-	}
-	if err != nil && l.missed || IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed) {
-		d.stranded.Store(true)
-	}
 }
 
 // Explain adds to an ErrRunning why this process could not go on with the saga itself, if it has tried.
@@ -318,23 +336,16 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 
 // First makes the first write of an instance. Its caller can repeat it, so it is tried
 // once. After sagalog.ErrUnanswered Run finds out whether the instance has begun; after
-// any other error it has not, and is released.
+// any other error it has not, and its claim ends.
 func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error {
 	if b.Empty() {
 		return nil
 	}
+	d.hold(b.Instance())
 	err := d.Store.Write(ctx, b)
 	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)
-		d.release(b.Instance().ID)
+		d.unclaim(b.Instance().ID)
 	}
 	return err
-}
-
-// Taken returns ErrRunning for an instance that another process may be running.
-func Taken(i *machine.Instance, timeout time.Duration) error {
-	if i.Live && time.Since(i.Updated) <= timeout {
-		return fmt.Errorf("%w, in another process or in one that has died", ErrRunning)
-	}
-	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"runtime/debug"
 
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm/action"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -37,6 +38,12 @@ func (d *Driver) Protect(id, what string, run func() error) (err error) {
 // Guard calls something of the application: with its Call in the context, with
 // InvokeTimeout, and safe from panics.
 func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ctx context.Context) error) error {
+	if t.Closed() { // Close may have returned
+		return ErrClosed
+	}
+	if c.Compensates != "" { // nothing undoes a compensation
+		ctx = t.Compensated(ctx)
+	}
 	c.XID = t.XID
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, callKey{}, c), t.InvokeTimeout)
 	defer cancel()
@@ -44,6 +51,14 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
 	}
 	return t.Protect(c.Instance, what, func() error { return run(ctx) })
+}
+
+// Compensated marks the context for Guard as that of a step with a compensation, which may make compensable calls.
+func (t Transaction) Compensated(ctx context.Context) context.Context {
+	if t.XID == "" {
+		return ctx
+	}
+	return action.WithCompensation(xid.NewContext(ctx, t.XID))
 }
 
 // CallOf is the Call of a run, whose key is equal for all its repetitions: row is the

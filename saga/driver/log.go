@@ -66,7 +66,7 @@ func OutageOf(err error) error {
 // it has it.
 func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	id := b.Instance().ID
-	return l.retry(ctx, id, l.d.Store.Write(ctx, b), func() error {
+	err := l.retry(ctx, id, l.d.Store.Write(ctx, b), func() error {
 		log, err := l.d.Store.Load(ctx, id)
 		if errors.Is(err, sagalog.ErrNotFound) && b.Insert != nil {
 			err = nil
@@ -76,6 +76,10 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 		}
 		return l.d.Store.Write(ctx, b)
 	})
+	if err == nil && b.Restart != nil {
+		l.d.hold(b.Restart)
+	}
+	return err
 }
 
 // begun finds out whether an instance is in the log whose first write was not answered.

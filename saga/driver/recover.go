@@ -12,7 +12,7 @@ import (
 )
 
 // Resume takes up a claimed saga from its log. Without a Run there was nothing to do,
-// or it has failed, and the saga is released.
+// or it has failed, and the claim ends.
 type Resume func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error)
 
 // Undoable tells whether a saga may be undone that stands like this.
@@ -34,6 +34,9 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		return nil, err
 	}
 	log, definition, err := d.Load(ctx, id)
+	if err == nil {
+		err = d.checkReleased(ctx, log.Instance)
+	}
 	if err != nil {
 		d.leave(id, err)
 		return nil, err
@@ -62,6 +65,9 @@ func inBackground(id string, f func() (*Saga, error)) *Run {
 // Recover goes on with all sagas that this node was running when it stopped, and with
 // those of nodes that have died, in parallel, and looks for more of them from then on.
 func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
+	d.mu.Lock()
+	clear(d.refused) // the engine may have got more code since
+	d.mu.Unlock()
 	var own, adopted []*machine.Log
 	var ofOwn, ofDead error
 	var all sync.WaitGroup
@@ -100,14 +106,20 @@ func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Res
 
 func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume) error {
 	id := log.Instance.ID
+	if d.hasRefused(id) {
+		d.decline(log.Instance)
+		return nil
+	}
 	life, err := d.Claim(ctx, id)
 	if errors.Is(err, ErrRunning) { // it has begun since the log was read, or somebody looks whether to take it up
 		d.miss(id)
 		return nil
 	}
 	if err != nil {
+		d.decline(log.Instance)
 		return err
 	}
+	d.hold(log.Instance)
 	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverClaimed(life, log, resume) }).Wait(ctx)
 	return err
 }
@@ -128,7 +140,7 @@ func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume R
 	log, definition, err := d.Load(life, id)
 	err = OutageOf(err)
 	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) { // it has ended since, or another engine has taken it
-		d.release(id)
+		d.unclaim(id)
 		return nil
 	}
 	var r *Run
@@ -187,7 +199,9 @@ func (d *Driver) adoptFromNowOn(ctx context.Context, resume Resume) {
 		for Sleep(ctx, adoptEvery) {
 			logs, err := d.Store.Adopt(ctx)
 			if err == nil && d.stranded.CompareAndSwap(true, false) {
-				logs, err = d.Store.Interrupted(ctx) // those adopted are among them
+				var own []*machine.Log
+				own, err = d.Store.Interrupted(ctx)
+				logs = append(logs, own...) // a saga that is in both is claimed once
 			}
 			if errors.Is(err, sagalog.ErrFenced) {
 				if err = d.comeBack(ctx); errors.Is(err, sagalog.ErrFenced) {

@@ -100,7 +100,9 @@ type SQL struct {
 	// pending: the database may still be at work on a commit that it did not answer for.
 	pending atomic.Bool
 	// able is that of AdoptOnly.
-	able    atomic.Pointer[func(context.Context, string) bool]
+	able atomic.Pointer[func(context.Context, string) bool]
+	// refused is that of AdoptExcept.
+	refused atomic.Pointer[func(string) bool]
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
 	closing chan struct{}
@@ -135,10 +137,15 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 // Location implements Local.
 func (s *SQL) Location() *time.Location { return s.cfg.Location }
 
-// Close implements Store.
+// Close implements Store. It waits a second at most for a database that does not answer.
 func (s *SQL) Close() error {
 	s.once.Do(func() { close(s.closing); s.stop() })
-	s.stopped.Wait()
+	done := make(chan struct{})
+	go func() { defer close(done); s.stopped.Wait() }()
+	select {
+	case <-done:
+	case <-time.After(time.Second): // the writer discards its connection when the driver returns
+	}
 	return nil
 }
 
@@ -308,7 +315,15 @@ func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
 	}
-	return s.loadOwn(ctx, ids)
+	adopted, err := s.loadListed(ctx, ids, s.own)
+	if err != nil {
+		return nil, err
+	}
+	if ids, err = s.releasedByOthers(ctx); err != nil {
+		return nil, err
+	}
+	released, err := s.loadListed(ctx, ids, s.releasedByOthers)
+	return append(adopted, released...), err
 }
 
 // AdoptOnly implements Selective.
@@ -376,7 +391,7 @@ func (s *SQL) adopt(ctx context.Context) (ids []string, err error) {
 
 func (s *SQL) silent(ctx context.Context) (nodes []silent, err error) {
 	rows, err := s.cfg.DB.QueryContext(ctx, s.q("SELECT node, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND node <> ? "+
-		"AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)"), time.Now().UnixMilli(), s.cfg.Node)
+		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)"), time.Now().UnixMilli(), s.cfg.Node)
 	if err != nil {
 		return nil, err
 	}
@@ -394,12 +409,8 @@ func (s *SQL) silent(ctx context.Context) (nodes []silent, err error) {
 // takeOver makes a node's instances of some definitions this one's, unless the node has given a sign of life.
 func (s *SQL) takeOver(ctx context.Context, from silent, definitions []string) (ids []string, err error) {
 	err = s.inTx(ctx, func(c *sql.Conn) error {
-		var epoch int64
-		if err := c.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.lock()), s.cfg.Node).Scan(&epoch); err != nil {
+		if err := s.lockNode(ctx, c); err != nil {
 			return err
-		}
-		if epoch != s.epoch.Load() { // it could write nothing for them
-			return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
 		}
 		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = epoch + 1, alive_until = ? WHERE node = ? AND alive_until = ?"),
 			takenOver, from.node, from.until)
@@ -415,16 +426,31 @@ func (s *SQL) takeOver(ctx context.Context, from silent, definitions []string) (
 		if err != nil {
 			return err
 		}
-		for some := range slices.Chunk(ids, loadChunk) {
-			in, args := list(some)
-			if _, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN "+in),
-				append([]any{s.cfg.Node, from.node}, args...)...); err != nil {
-				return err
-			}
-		}
-		return nil
+		return s.transfer(ctx, c, ids, from.node, s.cfg.Node)
 	})
 	return ids, err
+}
+
+// lockNode holds up this node's other writes until the transaction ends. It fails if the process is fenced off.
+func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
+	var epoch int64
+	err := c.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.lock()), s.cfg.Node).Scan(&epoch)
+	if err == nil && epoch != s.epoch.Load() {
+		return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
+	}
+	return err
+}
+
+// transfer gives instances of one node to another.
+func (s *SQL) transfer(ctx context.Context, c *sql.Conn, ids []string, from, to string) error {
+	for some := range slices.Chunk(ids, loadChunk) {
+		in, args := list(some)
+		if _, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_owner SET node = ? WHERE node = ? AND machine_inst_id IN "+in),
+			append([]any{to, from}, args...)...); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Interrupted implements Store. For a process that is fenced off there are none: another one runs them.
@@ -433,29 +459,29 @@ func (s *SQL) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.loadOwn(ctx, ids)
+	return s.loadListed(ctx, ids, s.own)
 }
 
 func (s *SQL) own(ctx context.Context) ([]string, error) {
 	if err := s.settle(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q("SELECT machine_inst_id FROM qiao_saga_owner WHERE node = ? "+
-		"AND EXISTS (SELECT 1 FROM qiao_saga_node WHERE node = ? AND epoch = ?)"), s.cfg.Node, s.cfg.Node, s.epoch.Load()))
+	ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q("SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?) "+
+		"AND EXISTS (SELECT 1 FROM qiao_saga_node WHERE node = ? AND epoch = ?)"), s.cfg.Node, s.placeholder(), s.cfg.Node, s.epoch.Load()))
 	if err != nil {
 		return nil, fmt.Errorf("saga log: interrupted instances: %w", err)
 	}
 	return ids, nil
 }
 
-// loadOwn reads instances, but for those that are another node's by then: with the times that it has given them, they could be taken
-// from it. Load tells what is wrong with one that cannot be read.
-func (s *SQL) loadOwn(ctx context.Context, ids []string) ([]*machine.Log, error) {
+// loadListed reads instances, except those that relist omits afterwards: with the times that another node has given them,
+// they could be taken from it. Load tells what is wrong with one that cannot be read.
+func (s *SQL) loadListed(ctx context.Context, ids []string, relist func(context.Context) ([]string, error)) ([]*machine.Log, error) {
 	logs, err := s.loadAll(ctx, ids, true)
 	if err != nil || len(logs) == 0 {
 		return nil, err
 	}
-	own, err := s.own(ctx)
+	own, err := relist(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -102,3 +102,14 @@ type Selective interface {
 	// AdoptOnly makes Adopt leave instances alone unless able is true for the id of their definition.
 	AdoptOnly(able func(ctx context.Context, definition string) bool)
 }
+
+// Releaser is a Store whose node can give up single instances. Adopt returns them to other nodes without waiting for a
+// lease, and Interrupted to this one, until a node writes their Batch.Restart.
+type Releaser interface {
+	// Release gives up instances of this node, by id, if they still have the given Instance.Updated.
+	Release(ctx context.Context, instances map[string]time.Time) error
+	// Released reports whether another node has released an instance.
+	Released(ctx context.Context, id string) (bool, error)
+	// AdoptExcept makes Adopt skip the released instances for which refused is true.
+	AdoptExcept(refused func(id string) bool)
+}

@@ -1,0 +1,102 @@
+package sagalog
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
+// do the instances of a dead node. Each node has its own placeholder, by which it finds its instances after a restart.
+// Listing a released instance claims nothing: of several nodes, the one whose Batch.Restart comes first gets it.
+const (
+	placeholderPrefix = "(released) "
+	likePlaceholder   = " LIKE '" + placeholderPrefix + "%'"
+)
+
+func (s *SQL) placeholder() string {
+	sum := sha256.Sum256([]byte(s.cfg.Node)) // the name itself may fill the column
+	return placeholderPrefix + hex.EncodeToString(sum[:16])
+}
+
+// Release implements Releaser.
+func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error {
+	upsert := "ON CONFLICT (node) DO UPDATE SET"
+	if s.dialect == mysql {
+		upsert = "ON DUPLICATE KEY UPDATE"
+	}
+	err := s.inTx(ctx, func(c *sql.Conn) error {
+		if err := s.lockNode(ctx, c); err != nil {
+			return err
+		}
+		now := time.Now().UnixMilli()
+		_, err := c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?) "+
+			upsert+" alive_until = ?"), s.placeholder(), now, now)
+		if err != nil {
+			return err
+		}
+		for ids := range slices.Chunk(slices.Sorted(maps.Keys(instances)), loadChunk) {
+			var args []any
+			for _, id := range ids {
+				args = append(args, id, s.stamp(instances[id]))
+			}
+			where := strings.TrimSuffix(strings.Repeat("id = ? AND gmt_updated = ? OR ", len(ids)), " OR ")
+			unchanged, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
+			if err != nil {
+				return err
+			}
+			if err := s.transfer(ctx, c, unchanged, s.cfg.Node, s.placeholder()); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("saga log: release instances: %w", err)
+	}
+	return nil
+}
+
+// Released implements Releaser.
+func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
+	found, err := texts(s.cfg.DB.QueryContext(ctx,
+		s.q("SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder),
+		id, s.placeholder()))
+	if err != nil {
+		return false, fmt.Errorf("saga log: owner of instance %s: %w", id, err)
+	}
+	return len(found) > 0, nil
+}
+
+// AdoptExcept implements Releaser.
+func (s *SQL) AdoptExcept(refused func(id string) bool) { s.refused.Store(&refused) }
+
+// releasedByOthers lists the instances that other nodes have released and this one may be able to run.
+func (s *SQL) releasedByOthers(ctx context.Context) (ids []string, err error) {
+	able, refused := s.able.Load(), s.refused.Load()
+	byDefinition := map[string][]string{}
+	err = s.each(ctx, "SELECT i.id, i.machine_id FROM qiao_saga_owner o "+
+		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? "+
+		"AND o.node IN (SELECT node FROM qiao_saga_node WHERE node <> ? AND node"+likePlaceholder+")",
+		[]any{true, s.placeholder()}, func(r *record) error {
+			if id, definition := r.text("id"), r.text("machine_id"); refused == nil || !(*refused)(id) {
+				byDefinition[definition] = append(byDefinition[definition], id)
+			}
+			return nil
+		})
+	if err != nil {
+		return nil, fmt.Errorf("saga log: released instances: %w", err)
+	}
+	for definition, some := range byDefinition {
+		if able == nil || (*able)(ctx, definition) {
+			ids = append(ids, some...)
+		}
+	}
+	return ids, nil
+}
