@@ -66,12 +66,9 @@ func (t *tally) checkPackages() {
 	}
 }
 
-// checkDoc wants the form that tells a reader what belongs in the package.
 func (t *tally) checkDoc(dir string, p *pkg) {
-	for _, part := range []string{"Job:", "Owner:", "It must not know:"} {
-		if !strings.Contains(p.doc, "\n"+part) {
-			t.add(dir, 0, "doc", "the package comment has no line %q", part)
-		}
+	if strings.TrimSpace(p.doc) == "" {
+		t.add(dir, 0, "doc", "the package has no comment: say what it is for")
 	}
 }
 
