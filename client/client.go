@@ -6,7 +6,9 @@ import (
 	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
@@ -66,7 +68,8 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
 	c.setTimes(cfg)
-	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.orders.submit(running, conn, r) }
+	phaseTwo := phasetwo.NewContext(running, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
+	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.orders.submit(phaseTwo, conn, r) }
 	c.spawn(func() { c.follow(running) })
 	c.spawn(func() { c.tm.Probe(running) })
 	if f := cfg.centre; f != nil {
@@ -94,18 +97,47 @@ func (c *Client) TM() *tm.Manager { return c.tm }
 // RM returns what resources and TCC actions register with.
 func (c *Client) RM() rm.Coordinator { return branches{c} }
 
-// Close refuses new requests and orders, waits for the orders that run, and
-// then disconnects. When ctx ends first, Close returns its error: the orders'
-// contexts are then ended and the connections closed, but a resource that does
-// not heed its context may still be at work. Close may be repeated.
+// closeGrace is how long Close waits for the client's own goroutines after its context has ended.
+const closeGrace = time.Second
+
+// Close refuses new transactions and waits for those that this client has begun (see tm.Manager.Shutdown). It then
+// refuses all requests, waits for the phase-two requests that run, and disconnects.
+//
+// When ctx ends first, Close rolls back the open transactions, cancels phase two, and returns the context's error
+// within two seconds. A resource that ignores its context may then still be at work. Close may be repeated.
 func (c *Client) Close(ctx context.Context) error {
+	err := c.tm.Shutdown(ctx, ErrClosed)
 	c.pool.close()
-	err := c.orders.drain(ctx)
-	c.shut()
+	if late := c.orders.drain(ctx); late != nil && err == nil {
+		err = fmt.Errorf("phase-two orders are still running: %w", late)
+	}
+	if late := c.shutWithin(ctx); err == nil {
+		err = late
+	}
 	if err != nil {
-		return fmt.Errorf("close client: phase-two orders are still running: %w", err)
+		return fmt.Errorf("close client: %w", err)
 	}
 	return nil
+}
+
+// shutWithin is shut with a bound: the goroutines call the application's resolver and dialer, which may hang.
+func (c *Client) shutWithin(ctx context.Context) error {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		c.shut()
+	}()
+	select {
+	case <-done:
+		return nil
+	case <-ctx.Done():
+	}
+	select {
+	case <-done:
+		return nil
+	case <-time.After(closeGrace):
+		return fmt.Errorf("a registry or a connection has not stopped: %w", ended(ctx))
+	}
 }
 
 // shut ends the goroutines of the connections and waits for them.

@@ -79,6 +79,9 @@ type Config struct {
 	// wait for a connection.
 	DoNotWait bool
 
+	// FloatNumbers gives confirms, cancels and compensations a float64 for every number in an any of their argument, as
+	// encoding/json does. By default an integer is an int64, so that ids beyond 2^53 keep their digits.
+	FloatNumbers bool
 	// OrderConcurrency is how many phase-two orders run at once for each
 	// resource. Default 16.
 	OrderConcurrency int

@@ -22,6 +22,9 @@ type Config struct {
 	// DegradeCheck, when not nil, lets Run go on without global transactions while
 	// no coordinator answers. Read its comment first.
 	DegradeCheck *DegradeCheck
+	// NestedIgnoresRules makes every error of a Nested part roll the enclosing transaction back, whatever the part's
+	// RollbackFor and NoRollbackFor say.
+	NestedIgnoresRules bool
 	// Logger hears of hooks that panic and of degrading. Nil means slog.Default.
 	Logger *slog.Logger
 }
@@ -62,7 +65,7 @@ type Hook struct {
 // AddHook adds a hook to the one transaction that ctx carries, behind those that
 // there are: its AfterCommit is the place for what must happen only if the
 // transaction commits, such as a mail. It returns false, and has no effect, when
-// this process did not begin that transaction.
+// this process did not begin that transaction, or when it is too late to call the hook.
 func AddHook(ctx context.Context, h Hook) bool {
 	t := launcher(ctx)
 	if t == nil {
@@ -70,8 +73,17 @@ func AddHook(ctx context.Context, h Hook) bool {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.hooks = append(t.hooks[:len(t.hooks):len(t.hooks)], h)
+	if t.tooLateFor(h) {
+		return false
+	}
+	t.hooks = append(t.hooks, h)
 	return true
+}
+
+// tooLateFor reports whether a step that h has a function for has passed. The caller holds t.mu.
+func (t *Tx) tooLateFor(h Hook) bool {
+	return t.decided && (t.completed.Load() || h.BeforeCommit != nil || h.BeforeRollback != nil && t.hasEnded()) ||
+		t.told.Load() && (h.AfterCommit != nil || h.AfterRollback != nil)
 }
 
 // Guard protects a service, or its coordinator, from more transactions than it

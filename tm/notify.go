@@ -65,12 +65,12 @@ func (t *Tx) without(ctx context.Context) context.Context {
 	return ctx
 }
 
-func (t *Tx) beforeCommit(ctx context.Context) {
+func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	if t.completed.Load() && t.doom.Load() != nil {
 		return // a Commit that is repeated, and cannot commit
 	}
 	inside := t.within(ctx)
-	t.manager.notify(t.hooksNow(), "before commit", func(h Hook) func() { return bind(inside, h.BeforeCommit, t.info()) })
+	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(inside, h.BeforeCommit, t.info()) })
 }
 
 func (t *Tx) beforeRollback(ctx context.Context) {
@@ -114,9 +114,6 @@ func (t *Tx) rolledBack(ctx context.Context, status protocol.GlobalStatus, err e
 func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return
-	}
-	if t.work != nil {
-		t.work.Close()
 	}
 	ctx = t.without(ctx)
 	t.manager.notify(t.hooksNow(), "after completion", func(h Hook) func() {

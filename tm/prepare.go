@@ -3,20 +3,69 @@ package tm
 import (
 	"context"
 	"errors"
+	"fmt"
 )
 
-// prepare runs the BeforeCommit hooks, awaits the work under way, and returns why the transaction cannot commit, or nil.
+// prepare runs the BeforeCommit hooks and awaits the work under way. It returns why the transaction cannot commit, or
+// nil: nothing can prevent the commit request then.
 func (t *Tx) prepare(ctx context.Context) error {
+	// The wait comes after the hooks, since a hook may be what ends the work, as by committing a local transaction.
 	t.work.Watch()
-	t.beforeCommit(ctx)
+	hooks := t.hooksNow()
+	for {
+		t.beforeCommit(ctx, hooks)
+		seen := len(t.hooksNow())
+		if err := t.awaitWork(ctx); err != nil {
+			return err
+		}
+		t.mu.Lock()
+		hooks = t.hooks[seen:] // added by the awaited work
+		t.decided = len(hooks) == 0
+		t.mu.Unlock()
+		if len(hooks) == 0 {
+			return t.whyNotCommit(ctx)
+		}
+		t.work.Unseal()
+	}
+}
+
+// awaitWork waits for the writes, tries and unary calls that other goroutines have begun in the transaction.
+func (t *Tx) awaitWork(ctx context.Context) error {
 	if err := t.whyNotCommit(ctx); err != nil {
 		return err
 	}
-	bound, cancel := t.Bind(ctx)
-	defer cancel()
-	failures, unfinished := t.work.Seal(bound)
+	failures, unfinished := t.work.Seal(ctx, t.deadline())
 	if failures.Write != nil {
 		t.doom.CompareAndSwap(nil, &failures.Write)
 	}
-	return errors.Join(t.whyNotCommit(ctx), unfinished)
+	if unfinished != nil {
+		return errors.Join(t.whyNotCommit(ctx), unfinished)
+	}
+	if failures.Call != nil && failures.Write == nil { // it may have been a read, or one of several attempts
+		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
+			"wait for the call, and return its error", "name", t.name, "xid", t.xid, "error", failures.Call)
+	}
+	return nil
+}
+
+// unprepare lets the transaction continue after a commit request that certainly was not carried out.
+func (t *Tx) unprepare() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.decided = t.hasEnded()
+	t.work.Unseal()
+}
+
+func (t *Tx) whyNotCommit(ctx context.Context) error {
+	if doom := t.doom.Load(); doom != nil {
+		return fmt.Errorf("%s is rolled back: %w: %w", t.xid, ErrRollbackOnly, *doom)
+	}
+	if t.expired() {
+		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
+	}
+	if err := whyEnded(ctx); err != nil {
+		t.doom.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
+		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
+	}
+	return nil
 }

@@ -64,6 +64,11 @@ func (p Propagation) String() string {
 // outside of the transaction. It ends when the time-out passes. If ctx ends
 // before commit was asked for, Run rolls back.
 //
+// Before it commits, Run waits for the writes, tries and unary calls that other
+// goroutines have begun in the transaction, but not for reads or streams. If such a
+// write or try fails, Run rolls back and returns its error with ErrRollbackOnly.
+// It cannot know of work that has not begun, so wait for your goroutines in fn.
+//
 // Run returns nil only when the coordinator has decided to commit. When fn
 // fails, Run returns fn's error, joined with that of the rollback if it failed
 // too; a failed rollback is repeated by the coordinator. It is joined with
@@ -127,6 +132,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 			err = errors.New("the function panicked")
 			_ = tx.rollback(ctx)
 		}
+		tx.end()
 		tx.complete(ctx, err)
 	}()
 	bound, cancel := tx.Bind(ctx)
@@ -235,8 +241,14 @@ func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Co
 		switch {
 		case !returned:
 			_ = m.ruleOutCommit(ctx, errors.New("a nested part panicked"))
-		case err != nil && opts.rollsBack(err):
+		case err != nil && (m.cfg.NestedIgnoresRules || opts.rollsBack(err)):
 			err = errors.Join(err, m.ruleOutCommit(ctx, err))
+		case err != nil:
+			m.nestedRules.Do(func() {
+				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+
+					"set tm.Config.NestedIgnoresRules if every error is to roll back",
+					"name", opts.Name, "xid", xid.FromContext(ctx), "error", err)
+			})
 		}
 	}()
 	err = fn(ctx)

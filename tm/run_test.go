@@ -216,7 +216,7 @@ func TestOnceAskedOnlyTheCoordinatorKnows(t *testing.T) {
 				time.Sleep(time.Minute)
 				bound, cancel := tx.Bind(t.Context())
 				defer cancel()
-				require.True(t, tm.SetRollbackOnly(bound, errBusiness))
+				require.False(t, tm.SetRollbackOnly(bound, errBusiness))
 
 				r.endErr, r.calls = nil, nil
 				assert.NoError(t, tx.Commit(t.Context()), "the coordinator says that it is committed")

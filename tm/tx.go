@@ -59,6 +59,9 @@ type Manager struct {
 	degrade     *degrade
 	timeout     atomic.Int64 // of transactions that name none, a time.Duration
 	unused      sync.Once    // the log tells of a transaction in which nothing took part
+	nestedRules sync.Once    // warns of a Nested part whose rules spared an error
+	open        *txSet
+	shutdown    atomic.Pointer[error] // the cause that Shutdown was given
 }
 
 // New returns a Manager on c that does nothing beside.
@@ -70,6 +73,7 @@ func NewManager(c Coordinator, cfg Config) *Manager {
 		cfg.Logger = slog.Default()
 	}
 	m := &Manager{coordinator: c, cfg: cfg, log: cfg.Logger, degrade: newDegrade(cfg.DegradeCheck, cfg.Logger)}
+	m.open = &txSet{txs: make(map[*Tx]struct{})}
 	m.SetTimeout(cfg.Timeout)
 	return m
 }
@@ -121,16 +125,32 @@ type Tx struct {
 	slow bool
 	// work is what this process has under way in the transaction.
 	work *inflight.Group
+	// running: a Run or a Commit is in progress, which will end the transaction.
+	running atomic.Bool
+	// ended is closed by untrack.
+	ended chan struct{}
 
 	mu    sync.Mutex
 	hooks []Hook
+	// decided: it is too late to prevent the commit, or the transaction has ended.
+	decided bool
+	// expiry untracks a Tx that its owner abandons.
+	expiry *time.Timer
 }
 
 // Begin starts a global transaction, whatever ctx carries. Whoever gets the Tx
 // must Commit or Rollback it. A failed Begin leaves nothing behind that a
 // time-out would not end, so it may be retried.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
-	return m.beginFor(ctx, opts, math.MaxInt64)
+	t, err := m.beginFor(ctx, opts, math.MaxInt64)
+	if err != nil {
+		return nil, err
+	}
+	t.running.Store(false)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.expiry = time.AfterFunc(time.Until(t.deadline()), t.untrack)
+	return t, nil
 }
 
 // beginFor is Begin for a transaction that nobody can commit after a time.
@@ -155,6 +175,9 @@ func (m *Manager) beginFor(ctx context.Context, opts Options, longest time.Durat
 }
 
 func (m *Manager) begin(ctx context.Context, t *Tx) error {
+	if err := m.refusal(ctx); err != nil {
+		return err
+	}
 	if m.cfg.Guard != nil {
 		exit, err := m.cfg.Guard.Enter(ctx, t.name)
 		if err != nil {
@@ -169,7 +192,9 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	if err != nil {
 		return err
 	}
-	t.xid, t.work = x, inflight.Open(x)
+	t.xid, t.work, t.ended = x, inflight.Open(x), make(chan struct{})
+	t.running.Store(true)
+	m.open.add(t)
 	m.notify(t.hooks, "after begin", func(h Hook) func() { return bind(ctx, h.AfterBegin, t.info()) })
 	return nil
 }
@@ -193,8 +218,10 @@ type txKey struct{}
 // and ends with the transaction's time-out; its cause is then ErrTimedOut.
 // cancel releases its timer and does not touch the transaction.
 func (t *Tx) Bind(ctx context.Context) (bound context.Context, cancel context.CancelFunc) {
-	return context.WithDeadlineCause(t.within(ctx), t.started.Add(t.timeout), ErrTimedOut)
+	return context.WithDeadlineCause(t.within(ctx), t.deadline(), ErrTimedOut)
 }
+
+func (t *Tx) deadline() time.Time { return t.started.Add(t.timeout) }
 
 // launcher returns the Tx that ctx was bound by, or nil when ctx carries no
 // transaction or one that began elsewhere.
@@ -209,14 +236,19 @@ func launcher(ctx context.Context) *Tx {
 // SetRollbackOnly rules out the commit of the transaction that ctx carries:
 // its Commit rolls back and returns an error that wraps ErrRollbackOnly and
 // cause. It returns false, and has no effect, when this process did not begin
-// that transaction.
+// that transaction, when its commit has been requested, and when it has ended.
 func SetRollbackOnly(ctx context.Context, cause error) bool {
 	t := launcher(ctx)
-	if t == nil {
-		return false
+	return t != nil && t.setRollbackOnly(cause)
+}
+
+func (t *Tx) setRollbackOnly(cause error) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.decided {
+		t.doom.CompareAndSwap(nil, &cause)
 	}
-	t.doom.CompareAndSwap(nil, &cause)
-	return true
+	return !t.decided
 }
 
 // Commit commits the transaction; nil means that the coordinator has decided
@@ -227,7 +259,11 @@ func SetRollbackOnly(ctx context.Context, cause error) bool {
 // request certainly was not carried out, in which case the time-out rolls back.
 // Commit may be repeated: once a request may have been carried out, it only asks
 // how the transaction ends.
+//
+// Commit first waits for work that other goroutines have under way, as Run does.
 func (t *Tx) Commit(ctx context.Context) error {
+	t.running.Store(true)
+	defer t.running.Store(false)
 	err := t.commit(ctx)
 	t.complete(ctx, err)
 	return err
@@ -243,6 +279,11 @@ func (t *Tx) commit(ctx context.Context) error {
 		}
 	}
 	err := t.ask(ctx)
+	if !t.asked.Load() && errors.Is(err, ErrUnavailable) {
+		t.unprepare()
+	} else {
+		t.end()
+	}
 	t.committed(ctx, err)
 	return err
 }
@@ -278,20 +319,6 @@ func certainlyNotCommitted(err error) bool {
 	return errors.Is(err, ErrTimedOut)
 }
 
-func (t *Tx) whyNotCommit(ctx context.Context) error {
-	if doom := t.doom.Load(); doom != nil {
-		return fmt.Errorf("%s is rolled back: %w: %w", t.xid, ErrRollbackOnly, *doom)
-	}
-	if t.expired() {
-		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
-	}
-	if err := whyEnded(ctx); err != nil {
-		t.doom.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
-		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
-	}
-	return nil
-}
-
 // whyEnded returns the error of ctx with its cause, or nil.
 func whyEnded(ctx context.Context) error {
 	err := ctx.Err()
@@ -323,6 +350,7 @@ func (t *Tx) rollback(ctx context.Context) error {
 	}
 	status, conflict, err := rollback(ctx, t.manager.coordinator, t.xid, t.asked.Load())
 	t.conflict = conflict
+	t.end()
 	t.rolledBack(ctx, status, err)
 	return err
 }

@@ -20,7 +20,8 @@ type Group struct {
 	mu       sync.Mutex
 	ops      map[*Op]struct{}
 	sealed   bool
-	idle     chan struct{} // non-nil while Seal waits; closed by the last operation
+	waiting  bool          // Seal has begun
+	changed  chan struct{} // closed to wake Seal
 	failures Failures
 }
 
@@ -75,7 +76,7 @@ func (g *Group) start(what string, write bool) (*Op, error) {
 	if g.ops == nil {
 		g.ops = make(map[*Op]struct{})
 	}
-	op := &Op{group: g, what: what, write: write, awaited: g.idle != nil}
+	op := &Op{group: g, what: what, write: write, awaited: g.waiting}
 	g.ops[op] = struct{}{}
 	return op, nil
 }
@@ -99,8 +100,8 @@ func (op *Op) Done(err error) {
 	if err != nil && op.awaited && *first == nil {
 		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
 	}
-	if len(g.ops) == 0 && g.idle != nil {
-		close(g.idle)
-		g.idle = nil
+	if g.changed != nil {
+		close(g.changed)
+		g.changed = nil
 	}
 }

@@ -1,0 +1,36 @@
+// Package phasetwo marks the context in which a client handles a phase-two request of the coordinator.
+package phasetwo
+
+import (
+	"context"
+	"encoding/json"
+
+	"github.com/qiao-tx/qiao/internal/exactjson"
+)
+
+// Options are the settings of the client that apply to the request.
+type Options struct {
+	// FloatNumbers is client.Config.FloatNumbers.
+	FloatNumbers bool
+}
+
+// Unmarshal decodes a branch's argument.
+func (o Options) Unmarshal(data []byte, into any) error {
+	if o.FloatNumbers {
+		return json.Unmarshal(data, into)
+	}
+	return exactjson.Unmarshal(data, into)
+}
+
+type key struct{}
+
+// NewContext returns the context for handling a phase-two request.
+func NewContext(ctx context.Context, o Options) context.Context {
+	return context.WithValue(ctx, key{}, o)
+}
+
+// FromContext returns the options of the request that ctx handles; ok is false if it handles none.
+func FromContext(ctx context.Context) (o Options, ok bool) {
+	o, ok = ctx.Value(key{}).(Options)
+	return o, ok
+}
