@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 )
 
 // Keys of the action context that Java Seata writes beside the action's own
@@ -165,7 +166,9 @@ func (c Context) Started() time.Time {
 // Decode reads the argument back. What is missing has its zero value, as a missing
 // parameter is null in Java. What a Java participant has added during its try is text
 // with JSON inside, unless it is simple: exactjson reads that where the type wants it.
-func Decode[T any](c Context) (arg T, err error) {
+func Decode[T any](c Context) (arg T, err error) { return decode[T](c, phasetwo.Options{}) }
+
+func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 	if c == nil {
 		return arg, nil
 	}
@@ -175,7 +178,7 @@ func Decode[T any](c Context) (arg T, err error) {
 			return arg, fmt.Errorf("action context of the branch: %w", err)
 		}
 	}
-	if err := exactjson.Unmarshal(raw, &arg); err != nil {
+	if err := options.Unmarshal(raw, &arg); err != nil {
 		return *new(T), fmt.Errorf("action context of the branch as %T: %w", arg, err)
 	}
 	return arg, nil

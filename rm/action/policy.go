@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -54,7 +55,8 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	if err != nil {
 		return err
 	}
-	arg, err := Decode[T](c)
+	options, _ := phasetwo.FromContext(ctx)
+	arg, err := decode[T](c, options)
 	if err != nil {
 		return err
 	}

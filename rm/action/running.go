@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -63,3 +65,18 @@ func (r *Running) End(b rm.Branch) {
 		(*end)(ErrRolledBack)
 	}
 }
+
+// Track calls phaseOne, which registers a branch of the named action and does its work. If this process began the
+// transaction of ctx, its commit waits for the call, and turns into a rollback if the call fails meanwhile.
+func Track(ctx context.Context, name string, phaseOne func() error) error {
+	op, err := inflight.StartWrite(xid.FromContext(ctx), "action "+name)
+	if err != nil {
+		return fmt.Errorf("%w: %w", rm.ErrNotActive, err)
+	}
+	defer op.Done(errPanicked)
+	err = phaseOne()
+	op.Done(err)
+	return err
+}
+
+var errPanicked = errors.New("it panicked")

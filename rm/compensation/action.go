@@ -90,11 +90,22 @@ func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (
 // the function given to tm.Run. Errors are ErrNoTransaction, those of
 // rm.Coordinator.RegisterBranch, and the action's own, wrapped.
 func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
+	err = action.Track(ctx, h.action.Name, func() error {
+		result, err = h.call(ctx, arg)
+		return err
+	})
+	if err != nil {
+		return result, fmt.Errorf("call %q: %w", h.action.Name, err)
+	}
+	return result, nil
+}
+
+func (h *Handle[T, R]) call(ctx context.Context, arg T) (result R, err error) {
 	ctx, err = action.Register(ctx, h.coordinator, protocol.TypeSagaAnnotation, action.Environment{
 		Action: h.action.Name, Fenced: h.action.Fenced, Try: "call", Cancel: "compensate", Started: time.Now(),
 	}, arg)
 	if err != nil {
-		return result, fmt.Errorf("call %q: %w", h.action.Name, err)
+		return result, err
 	}
 	if h.action.CallTimeout > 0 {
 		var cancel context.CancelFunc
@@ -105,10 +116,7 @@ func (h *Handle[T, R]) Call(ctx context.Context, arg T) (result R, err error) {
 		result, err = h.action.Call(ctx, arg)
 		return err
 	})
-	if err != nil {
-		return result, fmt.Errorf("call %q: %w", h.action.Name, err)
-	}
-	return result, nil
+	return result, err
 }
 
 // Unretryable marks an error of Compensate as one that no repetition can fix;

@@ -29,7 +29,7 @@ type Action[T any] struct {
 	// Try reserves. Its context carries the global transaction, so that calls to
 	// other services join it, and the branch (see BranchFrom). AT does not protect
 	// what it writes, here or in those services: Cancel gives it back. The context ends
-	// when Try returns, or sooner when the branch is to be cancelled. An error
+	// when Try fails, else at phase two or with the caller's context. An error
 	// leaves the branch registered: when the transaction rolls back, Cancel is called
 	// for it as well, since a try may fail half done.
 	Try func(ctx context.Context, arg T) error
@@ -40,8 +40,8 @@ type Action[T any] struct {
 	// Cancel gives the reservation back, with the rules of Confirm. It may be
 	// called although Try has not run.
 	Cancel func(ctx context.Context, arg T) error
-	// TryTimeout ends the context of a Try; zero leaves it the transaction's
-	// time-out. Timeout ends that of one call of Confirm or Cancel; zero leaves it
+	// TryTimeout ends the context of a Try, at the latest when it returns; zero leaves it the
+	// transaction's time-out. Timeout ends that of one call of Confirm or Cancel; zero leaves it
 	// the client's OrderTimeout. Retry says how these two are repeated.
 	TryTimeout, Timeout time.Duration
 	Retry               Retry
@@ -72,6 +72,7 @@ type Handle[T any] struct {
 	action      Action[T]
 	coordinator rm.Coordinator
 	running     *action.Running
+	tries       *tries
 }
 
 // Register makes the action known to the coordinator, which can then ask this
@@ -82,11 +83,11 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 	if err := a.validate(); err != nil {
 		return nil, err
 	}
-	running := new(action.Running)
-	if err := c.RegisterResource(ctx, &resource[T]{a, running}); err != nil {
+	running, tries := new(action.Running), newTries()
+	if err := c.RegisterResource(ctx, &resource[T]{a, running, tries}); err != nil {
 		return nil, fmt.Errorf("register TCC action %q: %w", a.Name, err)
 	}
-	return &Handle[T]{action: a, coordinator: c, running: running}, nil
+	return &Handle[T]{action: a, coordinator: c, running: running, tries: tries}, nil
 }
 
 // Try registers a branch of the transaction that ctx carries and runs the
@@ -94,13 +95,11 @@ func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handl
 // the error from the function given to tm.Run. Errors are ErrNoTransaction,
 // those of rm.Coordinator.RegisterBranch, and the action's own, wrapped.
 func (h *Handle[T]) Try(ctx context.Context, arg T) error {
-	branch, err := action.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
-		Action: h.action.Name, Fenced: h.action.Fenced, Try: "try", Confirm: "confirm", Cancel: "cancel", Started: time.Now(),
-	}, arg)
-	if err != nil {
-		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, err)
-	}
-	return h.try(branch, arg)
+	return h.try(ctx, arg, func() (context.Context, error) {
+		return action.Register(ctx, h.coordinator, protocol.TypeTCC, action.Environment{
+			Action: h.action.Name, Fenced: h.action.Fenced, Try: "try", Confirm: "confirm", Cancel: "cancel", Started: time.Now(),
+		}, arg)
+	})
 }
 
 // TryIn runs the action's Try in a branch of the transaction that ctx carries,
@@ -113,21 +112,24 @@ func (h *Handle[T]) TryIn(ctx context.Context, branchID int64, arg T) error {
 	if branch.XID == "" {
 		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, ErrNoTransaction)
 	}
-	return h.try(action.PhaseOne(ctx, branch), arg)
+	return h.try(ctx, arg, func() (context.Context, error) { return action.PhaseOne(ctx, branch), nil })
 }
 
 // Name returns the action's name.
 func (h *Handle[T]) Name() string { return h.action.Name }
 
-// try runs the action's Try with the context of its phase one.
-func (h *Handle[T]) try(ctx context.Context, arg T) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if h.action.TryTimeout > 0 {
-		ctx, cancel = context.WithTimeout(ctx, h.action.TryTimeout)
-		defer cancel()
+// try runs the action's Try with the context that enlist returns.
+func (h *Handle[T]) try(ctx context.Context, arg T, enlist func() (context.Context, error)) error {
+	try := func(ctx context.Context) error {
+		if h.action.TryTimeout > 0 {
+			var cancel context.CancelFunc
+			ctx, cancel = context.WithTimeout(ctx, h.action.TryTimeout)
+			defer cancel()
+		}
+		return h.running.Run(ctx, func(ctx context.Context) error { return h.action.Try(ctx, arg) })
 	}
-	if err := h.running.Run(ctx, func(ctx context.Context) error { return h.action.Try(ctx, arg) }); err != nil {
+	err := action.Track(ctx, h.action.Name, func() error { return h.tries.run(xid.FromContext(ctx), enlist, try) })
+	if err != nil {
 		return fmt.Errorf("try of TCC action %q: %w", h.action.Name, err)
 	}
 	return nil
@@ -149,18 +151,24 @@ func Unretryable(err error) error { return action.Unretryable(err) }
 type resource[T any] struct {
 	action  Action[T]
 	running *action.Running
+	tries   *tries
 }
 
 func (r *resource[T]) ID() string                      { return r.action.Name }
 func (r *resource[T]) BranchType() protocol.BranchType { return protocol.TypeTCC }
 
 func (r *resource[T]) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	if err := r.tries.await(ctx, b); err != nil {
+		return action.CommitStatus(err), err
+	}
+	r.tries.release(branchKey{b.XID, b.ID})
 	err := action.Obey(ctx, r.action.policy(), b, r.action.Confirm)
 	return action.CommitStatus(err), err
 }
 
 func (r *resource[T]) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	r.running.End(b)
+	r.tries.release(branchKey{b.XID, b.ID})
 	err := action.Obey(ctx, r.action.policy(), b, r.action.Cancel)
 	return action.RollbackStatus(err), err
 }

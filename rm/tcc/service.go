@@ -8,6 +8,7 @@ import (
 	"reflect"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -17,16 +18,18 @@ type BusinessActionContext struct {
 	BranchID      int64
 	ActionName    string
 	ActionContext map[string]json.RawMessage
+
+	options phasetwo.Options
 }
 
 // Get reads the entry named key into a pointer, as json.Unmarshal does. A whole number
-// in an any is an int64. A missing entry is an error.
+// in an any is an int64, unless client.Config.FloatNumbers is set. A missing entry is an error.
 func (c *BusinessActionContext) Get(key string, into any) error {
 	raw, ok := c.ActionContext[key]
 	if !ok {
 		return fmt.Errorf("the action context of branch %d has no entry %q: tag the parameter with `tccParam:%q`", c.BranchID, key, key)
 	}
-	if err := exactjson.Unmarshal(raw, into); err != nil {
+	if err := c.options.Unmarshal(raw, into); err != nil {
 		return fmt.Errorf("entry %q of the action context of branch %d: %w", key, c.BranchID, err)
 	}
 	return nil
@@ -110,7 +113,8 @@ func truth(ok bool, err error) error {
 
 func contextOf(ctx context.Context, f fields) *BusinessActionContext {
 	b, _ := BranchFrom(ctx)
-	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f}
+	options, _ := phasetwo.FromContext(ctx)
+	return &BusinessActionContext{XID: b.XID, BranchID: b.ID, ActionName: b.ResourceID, ActionContext: f, options: options}
 }
 
 // Prepare registers a branch and calls the service's prepare, as Handle.Try does.

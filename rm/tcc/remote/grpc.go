@@ -33,6 +33,8 @@ func (p *Participants) askGRPC(ctx context.Context, u *url.URL, b barrier.Barrie
 	target.Scheme = "https"
 	if u.Scheme == "grpc" {
 		target.Scheme = "http"
+	}
+	if u.Scheme == "grpc" && !p.cfg.DirectGRPC {
 		var err error
 		if ctx, err = proxied(ctx, u); err != nil {
 			return nil, err

@@ -36,8 +36,14 @@ func proxyOf(r *http.Request) (*url.URL, error) {
 	if r.Context().Value(proxyKey{}) != nil {
 		return nil, nil
 	}
-	return http.ProxyFromEnvironment(r)
+	proxy, err := http.ProxyFromEnvironment(r)
+	if proxy != nil && r.URL.Scheme == "http" && strings.HasPrefix(proxy.Scheme, "http") {
+		return nil, nil // Config.DirectGRPC
+	}
+	return proxy, err
 }
+
+const bypassProxy = "; to connect directly, name the participant in NO_PROXY or set remote.Config.DirectGRPC"
 
 // dial connects to address, through the tunnel that ctx names if any.
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
@@ -47,7 +53,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	}
 	conn, err := dialProxy(ctx, proxy)
 	if err != nil {
-		return nil, fmt.Errorf("connect to the proxy %s: %w", proxy.Redacted(), err)
+		return nil, fmt.Errorf("connect to the proxy %s: %w"+bypassProxy, proxy.Redacted(), err)
 	}
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	reader, err := tunnel(conn, proxy, address)
@@ -56,7 +62,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 	}
 	if err != nil {
 		_ = conn.Close()
-		return nil, fmt.Errorf("tunnel through the proxy %s to %s: %w", proxy.Redacted(), address, err)
+		return nil, fmt.Errorf("tunnel through the proxy %s to %s: %w"+bypassProxy, proxy.Redacted(), address, err)
 	}
 	return tunnelConn{conn, reader}, nil
 }

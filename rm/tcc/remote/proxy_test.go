@@ -74,4 +74,16 @@ func TestGRPCThroughAProxy(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.EqualValues(t, 1, tunnels.Load(), "the connection is used again")
+
+	// The proxy refuses this name, which Go exempts from proxies only in lower case.
+	_, port, err := net.SplitHostPort(s.rpc)
+	require.NoError(t, err)
+	call = overGRPC(&stock{rpc: "LOCALHOST:" + port}, 1)
+	_, err = p.Call(ctx, call)
+	require.ErrorContains(t, err, "NO_PROXY")
+	direct, err := remote.Register(t.Context(), &registry{}, remote.Config{Name: "stock", DirectGRPC: true})
+	require.NoError(t, err)
+	defer direct.Close()
+	_, err = direct.Call(xid.NewContext(t.Context(), "10.0.0.7:8091:2"), call)
+	require.NoError(t, err)
 }

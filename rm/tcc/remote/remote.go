@@ -29,6 +29,8 @@ type Config struct {
 	Client *http.Client
 	// TLS is for grpcs URLs, and for https without a Client. Nil means defaults.
 	TLS *tls.Config
+	// DirectGRPC connects to grpc:// URLs directly, not through the HTTP proxy that HTTPS_PROXY or HTTP_PROXY names.
+	DirectGRPC bool
 	// TryTimeout ends a try; zero leaves it the transaction's time-out. Timeout
 	// ends one call of confirm or cancel; default 10 s. Retry says how these two
 	// are repeated; see tcc.Action.

@@ -1,0 +1,86 @@
+package tcc_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/rm/tcc"
+)
+
+var errSoldOut = errors.New("sold out")
+
+func noStep(context.Context, int) error { return nil }
+
+// slowRegistry answers a registration a second after it has made the branch.
+type slowRegistry struct{ registry }
+
+func (r *slowRegistry) RegisterBranch(ctx context.Context, reg rm.Registration) (int64, error) {
+	id, err := r.registry.RegisterBranch(ctx, reg)
+	<-time.After(time.Second)
+	return id, err
+}
+
+// Another process began the transaction, and commits before the try has even learned its branch id.
+func TestAConfirmWaitsForItsTry(t *testing.T) {
+	for result, want := range map[error]protocol.BranchStatus{
+		nil: protocol.BranchPhaseTwoCommitted, errSoldOut: protocol.BranchPhaseTwoCommitFailedUnretryable,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			reg, start, confirmed := &slowRegistry{}, time.Now(), false
+			h, err := tcc.Register(t.Context(), reg, tcc.Action[int]{
+				Name: "reserve", Cancel: noStep,
+				Try:     func(context.Context, int) error { <-time.After(time.Second); return result },
+				Confirm: func(context.Context, int) error { confirmed = true; return nil },
+			})
+			require.NoError(t, err)
+			go func() { assert.ErrorIs(t, h.Try(xid.NewContext(t.Context(), theXID), 1), result) }()
+			synctest.Wait()
+			status, err := reg.resource.Commit(t.Context(), reg.branch(0))
+			assert.ErrorIs(t, err, result)
+			assert.Equal(t, want, status)
+			assert.Equal(t, result == nil, confirmed)
+			assert.Equal(t, 2*time.Second, time.Since(start))
+		})
+	}
+}
+
+func TestTheContextOfATryLastsUntilPhaseTwo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		reg := &registry{}
+		var contexts []context.Context
+		h, err := tcc.Register(t.Context(), reg, tcc.Action[int]{
+			Name: "reserve", Confirm: noStep, Cancel: noStep,
+			Try: func(ctx context.Context, n int) error {
+				if contexts = append(contexts, ctx); n < 0 {
+					return errSoldOut
+				}
+				return nil
+			},
+		})
+		require.NoError(t, err)
+		for i, end := range []func(context.Context, rm.Branch) (protocol.BranchStatus, error){
+			reg.resource.Commit, reg.resource.Rollback,
+			func(context.Context, rm.Branch) (protocol.BranchStatus, error) { // phase two goes to another process
+				<-time.After(2 * time.Hour)
+				return 0, nil
+			},
+		} {
+			require.NoError(t, h.Try(xid.NewContext(t.Context(), theXID), 1))
+			require.NoError(t, contexts[i].Err())
+			_, err := end(t.Context(), reg.branch(i))
+			require.NoError(t, err)
+			require.Error(t, contexts[i].Err())
+		}
+		require.Error(t, h.Try(xid.NewContext(t.Context(), theXID), -1))
+		require.Error(t, contexts[3].Err())
+	})
+}
