@@ -14,7 +14,7 @@
 //   - Calling: take the [Pairs] of the call's context. Without any the call is sent
 //     as it is, less what the framework forwards unasked. Otherwise delete what the message has under any key for which
 //     [IsKey] holds, in any letter case, so that nothing forwarded competes, then
-//     write the pairs. Everything else in the message stays.
+//     write the pairs; [Replace] does the deleting for headers. Everything else in the message stays.
 //   - Called: give every key and every value of the message to [Received.Add], then
 //     call the handler with the context that [Policy.Join] returns. On an error do
 //     not call the handler: answer that the request is invalid (HTTP 400, gRPC
@@ -30,9 +30,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -79,6 +81,25 @@ func Pairs(ctx context.Context) [][2]string {
 		return [][2]string{{xid.KeyBranchType, settles + x}}
 	}
 	return nil
+}
+
+// Replace removes from the headers of an outgoing call what would compete with the [Pairs] of ctx, and returns the pairs
+// to add. An XID that a confirm, a cancel or a compensation has set by hand stays: the coordinator's request has no
+// headers that could have been forwarded by mistake.
+func Replace(ctx context.Context, header map[string][]string) [][2]string {
+	pairs := Pairs(ctx)
+	if pairs == nil {
+		return nil
+	}
+	_, phaseTwo := phasetwo.FromContext(ctx)
+	byHand := phaseTwo && xid.FromContext(ctx) == "" && slices.ContainsFunc(slices.Collect(maps.Keys(header)), isXIDKey)
+	maps.DeleteFunc(header, func(key string, values []string) bool {
+		return IsKey(key) && (!byHand || len(values) == 1 && strings.HasPrefix(values[0], settles))
+	})
+	if byHand {
+		return nil
+	}
+	return pairs
 }
 
 // IsKey tells whether a value under key, in any letter case, belongs to what a

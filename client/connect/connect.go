@@ -22,6 +22,8 @@ import (
 	goconnect "connectrpc.com/connect"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Interceptor works on both sides. A caller's other headers stay, and a call
@@ -35,11 +37,7 @@ type interceptor struct{ policy carry.Policy }
 func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 	return func(ctx context.Context, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 		if request.Spec().IsClient {
-			if carry.Pairs(ctx) != nil {
-				request = carrying{request, request.Header().Clone()}
-				write(ctx, request.Header())
-			}
-			return next(ctx, request)
+			return send(ctx, next, request)
 		}
 		ctx, err := i.join(ctx, request.Header())
 		if err != nil {
@@ -49,13 +47,20 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 	}
 }
 
-// carrying is a request with headers of its own. Its caller may send the same request again, outside of the transaction.
-type carrying struct {
-	goconnect.AnyRequest
-	header nethttp.Header
+// send makes a unary call in the transaction of ctx.
+func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (_ goconnect.AnyResponse, err error) {
+	if xid.Owner(ctx) == "" {
+		return next(ctx, request)
+	}
+	if spec := request.Spec(); spec.IdempotencyLevel != goconnect.IdempotencyNoSideEffects {
+		call := inflight.StartCall(xid.FromContext(ctx), spec.Procedure)
+		defer func() { call.Done(err) }()
+	}
+	request, sent := withOwnHeader(request)
+	defer sent()
+	write(ctx, request.Header())
+	return next(ctx, request)
 }
-
-func (c carrying) Header() nethttp.Header { return c.header }
 
 func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) goconnect.StreamingClientFunc {
 	return func(ctx context.Context, spec goconnect.Spec) goconnect.StreamingClientConn {
@@ -93,16 +98,7 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 }
 
 func write(ctx context.Context, header nethttp.Header) {
-	pairs := carry.Pairs(ctx)
-	if pairs == nil {
-		return
-	}
-	for name := range header {
-		if carry.IsKey(name) {
-			delete(header, name)
-		}
-	}
-	for _, pair := range pairs {
+	for _, pair := range carry.Replace(ctx, header) {
 		header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
 }

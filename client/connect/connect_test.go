@@ -7,6 +7,7 @@ import (
 	nethttp "net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	goconnect "connectrpc.com/connect"
 	"github.com/stretchr/testify/assert"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaoconnect "github.com/qiao-tx/qiao/client/connect"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -145,4 +147,27 @@ func TestWhatCannotBeJoined(t *testing.T) {
 		require.NoError(t, s.CloseRequest())
 		_ = s.CloseResponse()
 	}
+}
+
+func TestWhatALaterInterceptorSees(t *testing.T) {
+	server, work := serve(t, carry.Policy{}), inflight.Open(theXID)
+	defer work.Close()
+	later := goconnect.UnaryInterceptorFunc(func(next goconnect.UnaryFunc) goconnect.UnaryFunc {
+		return func(ctx context.Context, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
+			assert.IsType(t, &goconnect.Request[text]{}, request)
+			assert.Equal(t, "/qiao.Test/Ask", request.Spec().Procedure)
+			_, err := work.Seal(ctx, time.Now())
+			assert.ErrorContains(t, err, "/qiao.Test/Ask was still running", "a commit waits for the call")
+			return next(ctx, request)
+		}
+	})
+	ask := goconnect.NewClient[text, text](server.Client(), server.URL+"/qiao.Test/Ask",
+		goconnect.WithInterceptors(qiaoconnect.Interceptor(carry.Policy{}), later))
+	request := goconnect.NewRequest(&text{})
+	answer, err := ask.CallUnary(xid.NewContext(t.Context(), theXID), request)
+	require.NoError(t, err)
+	assert.Equal(t, theXID+" AT", answer.Msg.GetValue())
+	assert.Equal(t, nethttp.MethodPost, request.HTTPMethod())
+	_, err = work.Seal(t.Context(), time.Now())
+	assert.NoError(t, err)
 }

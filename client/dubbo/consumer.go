@@ -14,6 +14,7 @@ import (
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -48,6 +49,8 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 // invoke sends a call. Java's exceptions come as results of generic calls over triple; without an error the transaction would
 // commit what the provider did not do.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	call := inflight.StartCall(xid.FromContext(ctx), inv.MethodName()) // of a stream, only its opening
+	defer call.Done(nil)                                               // after a panic
 	answer := next.Invoke(ctx, inv)
 	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
 		if thrown, ok := (*reply).(java_exception.Throwabler); ok {
@@ -55,6 +58,7 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 			answer.SetError(thrown)
 		}
 	}
+	call.Done(answer.Error())
 	return answer
 }
 

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/client"
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
@@ -25,6 +26,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -417,3 +419,24 @@ func TestWhereTheProviderFilterIsNamed(t *testing.T) {
 
 // Own is another Echo: dubbo-go knows handlers by their type.
 type Own struct{ Echo }
+
+// Awaited answers with what a commit would wait for while it runs.
+type Awaited struct{ work *inflight.Group }
+
+func (a *Awaited) Where(ctx context.Context, _ string) (string, error) {
+	_, err := a.work.Seal(ctx, time.Now())
+	return fmt.Sprint(err), nil
+}
+
+func TestACommitAwaitsACall(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		x := xid.New(p.name+":1", 1)
+		work := inflight.Open(x)
+		defer work.Close()
+		got, err := p.dial(t, p.serve(t, &Awaited{work}, nil)).where(xid.NewContext(t.Context(), x), "")
+		require.NoError(t, err)
+		assert.Contains(t, got, "was still running")
+		_, err = work.Seal(t.Context(), time.Now())
+		assert.NoError(t, err)
+	})
+}

@@ -30,6 +30,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // DialOptions are UnaryClient and StreamClient, added to a client's interceptors.
@@ -51,7 +53,9 @@ func ServerOptions(p carry.Policy) []gogrpc.ServerOption {
 // UnaryClient is a grpc.UnaryClientInterceptor: it joins the callee to the global
 // transaction of ctx. A call without one, and all other metadata, are passed on as
 // they are.
-func UnaryClient(ctx context.Context, method string, request, reply any, conn *gogrpc.ClientConn, invoke gogrpc.UnaryInvoker, opts ...gogrpc.CallOption) error {
+func UnaryClient(ctx context.Context, method string, request, reply any, conn *gogrpc.ClientConn, invoke gogrpc.UnaryInvoker, opts ...gogrpc.CallOption) (err error) {
+	call := inflight.StartCall(xid.FromContext(ctx), method)
+	defer func() { call.Done(err) }()
 	return invoke(outgoing(ctx), method, request, reply, conn, opts...)
 }
 
@@ -96,20 +100,14 @@ func (j joined) Context() context.Context { return j.context() }
 
 // outgoing returns ctx with the metadata for a call made with it.
 func outgoing(ctx context.Context) context.Context {
-	pairs := carry.Pairs(ctx)
-	if pairs == nil {
+	if xid.Owner(ctx) == "" {
 		return ctx
 	}
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
 	if md == nil {
 		md = make(metadata.MD, 2)
 	}
-	for key := range md {
-		if carry.IsKey(key) { // forwarded from another call
-			delete(md, key)
-		}
-	}
-	for _, pair := range pairs {
+	for _, pair := range carry.Replace(ctx, md) {
 		md.Set(pair[0], pair[1])
 	}
 	return metadata.NewOutgoingContext(ctx, md)

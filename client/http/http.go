@@ -13,10 +13,14 @@ package http
 
 import (
 	"context"
+	"fmt"
 	nethttp "net/http"
 	"reflect"
+	"strings"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Transport is a RoundTripper that joins the services it calls to the global
@@ -31,24 +35,42 @@ type Transport struct {
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *Transport) RoundTrip(r *nethttp.Request) (*nethttp.Response, error) {
-	pairs := carry.Pairs(r.Context())
-	if pairs == nil {
+func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, err error) {
+	ctx := r.Context()
+	if xid.Owner(ctx) == "" {
 		return t.base().RoundTrip(r)
 	}
-	r = r.Clone(r.Context()) // a RoundTripper must not change its request
+	r = r.Clone(ctx) // a RoundTripper must not change its request
 	if r.Header == nil {
 		r.Header = make(nethttp.Header, 2)
 	}
-	for name := range r.Header { // in whatever case the caller wrote it
-		if carry.IsKey(name) {
-			delete(r.Header, name)
-		}
-	}
-	for _, pair := range pairs {
+	for _, pair := range carry.Replace(ctx, r.Header) {
 		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
+	if awaited(r) {
+		call := inflight.StartCall(xid.FromContext(ctx), r.Method+" "+r.URL.Host+r.URL.Path)
+		defer func() { call.Done(failure(response, err)) }()
+	}
 	return t.base().RoundTrip(r)
+}
+
+// awaited reports whether a commit has to wait for the response to r. Reads and streams may stay open without end.
+func awaited(r *nethttp.Request) bool {
+	switch r.Method {
+	case "", nethttp.MethodGet, nethttp.MethodHead, nethttp.MethodOptions, nethttp.MethodTrace, nethttp.MethodConnect:
+		return false
+	}
+	content := r.Header.Get("Content-Type")
+	stream := r.Header.Get("Accept") == "text/event-stream" || strings.HasPrefix(content, "application/connect+") ||
+		strings.HasPrefix(content, "application/grpc") && r.ContentLength <= 0
+	return r.URL != nil && !stream
+}
+
+func failure(response *nethttp.Response, err error) error {
+	if err == nil && response != nil && response.StatusCode >= nethttp.StatusBadRequest {
+		return fmt.Errorf("status %d", response.StatusCode)
+	}
+	return err
 }
 
 // CloseIdleConnections lets http.Client.CloseIdleConnections reach Base.
