@@ -3,7 +3,6 @@ package phasetwo
 
 import (
 	"context"
-	"encoding/json"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
 )
@@ -17,7 +16,7 @@ type Options struct {
 // Unmarshal decodes a branch's argument.
 func (o Options) Unmarshal(data []byte, into any) error {
 	if o.FloatNumbers {
-		return json.Unmarshal(data, into)
+		return exactjson.UnmarshalFloats(data, into)
 	}
 	return exactjson.Unmarshal(data, into)
 }
