@@ -49,6 +49,8 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 	defer cancel()
 	if t.XID != "" {
 		ctx = xid.WithBranchType(xid.NewContext(ctx, t.XID), xid.TypeSaga)
+	} else if xid.Owner(ctx) == "" {
+		ctx = xid.NewContext(ctx, "") // a strict data source accepts the step's writes
 	}
 	return t.Protect(c.Instance, what, func() error { return run(ctx) })
 }
