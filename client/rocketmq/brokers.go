@@ -15,8 +15,10 @@ import (
 	"io"
 	"maps"
 	"net"
+	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -24,8 +26,8 @@ import (
 )
 
 // brokers are the connections on which decisions about half messages go. RocketMQ's client
-// sends a decision only together with its message, and does not wait for an answer. The
-// broker's answer to it is what tells that the decision is safe.
+// sends a decision only together with its message, and does not wait for an answer. Without
+// the answer, nobody would know that the decision has to be sent again.
 type brokers struct {
 	nameServers []string
 	credentials primitive.Credentials
@@ -53,17 +55,16 @@ const (
 
 // Codes of RocketMQ's protocol.
 const (
+	codeViewMessage    = 33
 	codeEndTransaction = 37
 	codeRoute          = 105
 	codeSuccess        = 0
-	// codeReplica: the broker is a replica, and another one the master.
-	codeReplica = 11
 	// codeTooLate: the message names a time after which the broker wants to ask first.
 	codeTooLate = 604
 )
 
 func newBrokers(cfg Config) *brokers {
-	return &brokers{nameServers: cfg.NameServers, credentials: cfg.Credentials, tls: cfg.TLS, idle: map[string][]idleConn{}}
+	return &brokers{nameServers: hostPorts(cfg.NameServers), credentials: cfg.Credentials, tls: cfg.TLS, idle: map[string][]idleConn{}}
 }
 
 func (b *brokers) close() {
@@ -79,7 +80,7 @@ func (b *brokers) close() {
 }
 
 // endTransaction tells the broker that has a half message what becomes of it, and returns nil
-// when the broker has stored that. It may be repeated; a repeated commit delivers the message
+// when the broker has accepted that. It may be repeated; a repeated commit delivers the message
 // once more.
 func (b *brokers) endTransaction(ctx context.Context, h half, group string, decision int) error {
 	id, err := primitive.UnmarshalMsgID([]byte(cmp.Or(h.Result.OffsetMsgID, h.Result.MsgID)))
@@ -93,30 +94,67 @@ func (b *brokers) endTransaction(ctx context.Context, h half, group string, deci
 		"msgId": h.Result.MsgID, "transactionId": h.Result.TransactionID,
 	}
 	address := fmt.Sprintf("%s:%d", id.Addr, id.Port)
-	answer, err := b.call(ctx, address, codeEndTransaction, fields)
-	var unreachable *net.OpError
-	if errors.As(err, &unreachable) && unreachable.Op == "dial" || err == nil && answer.Code == codeReplica {
+	err = b.endAt(ctx, address, h.Result, fields)
+	if err != nil { // it may be gone, frozen or a replica by now, or another broker may have its address
 		current, failed := b.master(ctx, h.Message.Topic, h.Result.MessageQueue.BrokerName)
-		if failed != nil {
-			return errors.Join(err, failed)
+		if failed == nil && current != address {
+			err = b.endAt(ctx, current, h.Result, fields)
 		}
-		if current != address {
-			address = current
-			answer, err = b.call(ctx, address, codeEndTransaction, fields)
+		if err != nil {
+			return fmt.Errorf("end the half message %s: %w", h.Result.MsgID, errors.Join(err, failed))
 		}
 	}
+	return nil
+}
+
+// errLost means that the broker's log does not have the half message where it was written.
+var errLost = errors.New("the broker has lost the message, in a crash or fail-over or with an expired log file")
+
+// lostRemarks are how a broker says so; their code is that of passing failures, too.
+var lostRemarks = []string{
+	"Find prepared transaction message failed", "The producer group wrong",
+	"The transaction state table offset wrong", "The commit log offset wrong",
+}
+
+// endAt sends a decision to one broker. The broker finds the message by its offsets alone, and reuses those of a lost
+// end of its log. So endAt first checks that no other message is there, if the broker lets the producer read it.
+func (b *brokers) endAt(ctx context.Context, address string, sent *result, fields map[string]string) error {
+	view := map[string]string{"topic": fields["topic"], "offset": fields["commitLogOffset"]}
+	answer, err := b.call(ctx, address, codeViewMessage, view)
+	if err != nil {
+		return err
+	}
+	unique := sent.OffsetMsgID != "" // else MsgID is made of the offset
+	if unique && answer.Code == codeSuccess && len(answer.body) > 0 && !bytes.Contains(answer.body, []byte(sent.MsgID)) {
+		return fmt.Errorf("%w: %s has another one in its place", errLost, address)
+	}
+	answer, err = b.call(ctx, address, codeEndTransaction, fields)
 	if err == nil && answer.Code == codeTooLate {
 		fields["fromTransactionCheck"] = "true"
 		answer, err = b.call(ctx, address, codeEndTransaction, fields)
 	}
-	if err == nil && answer.Code != codeSuccess {
-		err = fmt.Errorf("the broker %s answers %d: %s", h.Result.MessageQueue.BrokerName, answer.Code, answer.Remark)
+	if err != nil || answer.Code == codeSuccess {
+		return err
 	}
-	if err != nil {
-		return fmt.Errorf("end the half message %s: %w", h.Result.MsgID, err)
+	err = fmt.Errorf("the broker %s answers %d: %s", sent.MessageQueue.BrokerName, answer.Code, answer.Remark)
+	if slices.Contains(lostRemarks, answer.Remark) {
+		return fmt.Errorf("%w: %w", errLost, err)
 	}
-	return nil
+	return err
 }
+
+// hostPorts reads addresses of name servers, also in the forms of RocketMQ's clients: "a;b" and "http://a".
+func hostPorts(servers []string) (addresses []string) {
+	for server := range strings.SplitSeq(strings.Join(servers, ";"), ";") {
+		if server = strings.TrimSpace(server); server != "" {
+			addresses = append(addresses, strings.TrimPrefix(strings.TrimPrefix(server, "http://"), "https://"))
+		}
+	}
+	return addresses
+}
+
+// bareKey finds the keys that name servers before 4.9.4 write without quotes, as in {0:"10.0.0.8:10911"}.
+var bareKey = regexp.MustCompile(`([{,]\s*)(-?\d+):"`)
 
 // master asks the name servers for the address of a broker.
 func (b *brokers) master(ctx context.Context, topic, broker string) (address string, err error) {
@@ -132,7 +170,7 @@ func (b *brokers) master(ctx context.Context, topic, broker string) (address str
 			}
 		}
 		if failed == nil {
-			failed = json.Unmarshal(answer.body, &route)
+			failed = json.Unmarshal(bareKey.ReplaceAll(answer.body, []byte(`$1"$2":"`)), &route)
 		}
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("name server %s: %w", server, failed))

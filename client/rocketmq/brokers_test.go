@@ -20,6 +20,13 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
+// Codes of a broker's refusals.
+const (
+	codeSystemError  = 1
+	codeReplica      = 11
+	codeNoPermission = 16
+)
+
 // server answers RocketMQ's requests as told, on a port of its own.
 func server(t *testing.T, answer func(command) (code int, body string)) (address string) {
 	t.Helper()
@@ -54,7 +61,11 @@ func serve(conn net.Conn, answer func(command) (int, string)) {
 			return
 		}
 		code, body := answer(request)
-		header, _ = json.Marshal(command{Code: code, Language: "JAVA", Opaque: request.Opaque, Flag: 1, Remark: "as told"})
+		remark := "as told"
+		if code != codeSuccess && body != "" {
+			remark, body = body, ""
+		}
+		header, _ = json.Marshal(command{Code: code, Language: "JAVA", Opaque: request.Opaque, Flag: 1, Remark: remark})
 		frame := binary.BigEndian.AppendUint32(nil, uint32(4+len(header)+len(body)))
 		frame = binary.BigEndian.AppendUint32(frame, uint32(len(header)))
 		if _, err := conn.Write(append(append(frame, header...), body...)); err != nil {
@@ -81,6 +92,9 @@ func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 	code := codeSuccess
 	var asked []map[string]string
 	address := server(t, func(c command) (int, string) {
+		if c.Code == codeViewMessage {
+			return codeNoPermission, ""
+		}
 		asked = append(asked, c.ExtFields)
 		if code == codeTooLate && c.ExtFields["fromTransactionCheck"] == "true" {
 			return codeSuccess, ""
@@ -109,7 +123,7 @@ func TestTheBrokerAcknowledgesADecision(t *testing.T) {
 func TestTheSuccessorOfABrokerGetsTheDecision(t *testing.T) {
 	taken := 0
 	successor := server(t, func(c command) (int, string) {
-		if c.ExtFields["fromTransactionCheck"] == "false" {
+		if c.ExtFields["fromTransactionCheck"] != "true" {
 			return codeTooLate, ""
 		}
 		taken++

@@ -27,9 +27,10 @@
 //
 // A broker that has heard nothing for a while writes the half message anew and asks any
 // producer of the group about the copy, every 30 seconds and 15 times by default. The
-// decision about the original does not end the copy. That is why CheckLocalTransaction
-// never answers "commit", which would deliver the message a second time: it has the copy
-// dropped when the transaction has ended, and otherwise, or if nobody knows the transaction,
-// says that it does not know. A copy about which nobody knows anything is dropped after the
-// last question, and the original can still be committed after that.
+// decision about the original does not end the copy. A broker also asks if it has lost a commit:
+// it acknowledges one before its disk or a replica has it. The two questions look the same, so
+// CheckLocalTransaction answers "commit" once the transaction has decided to commit, at the price
+// of a duplicate, and "drop" only after a decision to roll back. Otherwise it says that it does
+// not know. Such a copy is dropped after the last question, and the original can still be
+// committed after that.
 package rocketmq

@@ -34,7 +34,7 @@ const branchKey = "TX_BRANCHID"
 
 // Config says where messages go.
 type Config struct {
-	// NameServers are those of the cluster, host:port. Required.
+	// NameServers are those of the cluster, host:port with a name or an IP address. Required.
 	NameServers []string
 	// Group is the producer group: equal in all processes of the service. Required.
 	Group string
@@ -50,8 +50,8 @@ type Config struct {
 	Resource string
 	// Options are further ones of RocketMQ's client, such as producer.WithNamespace.
 	Options []producer.Option
-	// Logger hears of questions of the broker that could not be answered. Nil means
-	// slog.Default.
+	// Logger gets lost messages, and questions of the broker that could not be answered.
+	// Nil means slog.Default.
 	Logger *slog.Logger
 }
 
@@ -98,9 +98,14 @@ func NewProducer(ctx context.Context, c *client.Client, cfg Config) (*Producer, 
 }
 
 func (p *Producer) start() error {
+	var nameServers []string
+	for _, address := range p.brokers.nameServers {
+		// RocketMQ's client accepts a host's name only behind this prefix, which it removes before it dials.
+		nameServers = append(nameServers, "http://"+address)
+	}
 	// The broker's questions reach only the first producer with a name of its own.
 	shared := []producer.Option{
-		producer.WithNameServer(p.cfg.NameServers), producer.WithInstanceName(rand.Text()),
+		producer.WithNameServer(nameServers), producer.WithInstanceName(rand.Text()),
 		producer.WithCredentials(p.cfg.Credentials),
 	}
 	if p.cfg.TLS != nil {
@@ -125,12 +130,22 @@ func (p *Producer) start() error {
 	return nil
 }
 
+// closeWait bounds Close: RocketMQ's client may write to brokers when it shuts down.
+const closeWait = 5 * time.Second
+
 // Close ends the connections to the brokers. Close the client first: until then the coordinator
 // gives decisions about messages to this process, and the client takes no other producer with
-// the same Resource.
+// the same Resource. It returns within five seconds.
 func (p *Producer) Close() error {
 	p.brokers.close()
-	return errors.Join(p.sender.Shutdown(), p.asked.Shutdown())
+	done := make(chan error, 1)
+	go func() { done <- errors.Join(p.sender.Shutdown(), p.asked.Shutdown()) }()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(closeWait):
+		return fmt.Errorf("RocketMQ's client is still shutting down after %v: %w", closeWait, context.DeadlineExceeded)
+	}
 }
 
 // Send sends a message. In a global transaction it becomes visible when that commits;
@@ -249,14 +264,27 @@ func (p *Producer) end(ctx context.Context, h half, decision int) error {
 		return nil // Send has failed
 	}
 	group := cmp.Or(h.Message.Properties[primitive.PropertyProducerGroup], p.cfg.Group)
-	return p.brokers.endTransaction(ctx, h, group, decision)
+	err := p.brokers.endTransaction(ctx, h, group, decision)
+	if !errors.Is(err, errLost) {
+		return err
+	}
+	if decision == primitive.TransactionRollbackType {
+		return nil // nothing is left to drop
+	}
+	// The error is retryable: a former master may come back with the message, and a final error would also stop the
+	// retries of the transaction's other branches.
+	err = fmt.Errorf("%w; send it to %s again, then end the transaction with qiao tx resolve", err, h.Message.Topic)
+	branch, _ := tcc.BranchFrom(ctx)
+	p.cfg.Logger.Error("the broker has lost a message of a committed transaction",
+		"xid", branch.XID, "topic", h.Message.Topic, "id", h.Result.MsgID, "error", err)
+	return err
 }
 
 // questionWait bounds the question to the coordinator: the broker asks again.
 const questionWait = 3 * time.Second
 
 // CheckLocalTransaction answers the broker; RocketMQ's client calls it. The package comment
-// says why no answer is "commit".
+// says why a committed transaction's message is committed again.
 func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.LocalTransactionState {
 	x := m.GetProperty(xid.Key)
 	if x == "" {
@@ -271,8 +299,13 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 	}
 	answer, text := primitive.UnkonwnState, "unknown"
 	switch status {
-	case protocol.StatusCommitted, // the broker has acknowledged the original: this is a copy
-		protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusRollbacked,
+	case protocol.StatusCommitting, protocol.StatusCommitRetrying, protocol.StatusAsyncCommitting,
+		protocol.StatusCommitted, protocol.StatusCommitFailed, protocol.StatusCommitRetryTimeout:
+		answer, text = primitive.CommitMessageState, "commit"
+	case protocol.StatusFinished:
+		p.cfg.Logger.Warn("a broker asks about a message whose transaction the coordinator has forgotten, and will discard it; "+
+			"if the transaction committed, check that the message was consumed", "xid", x, "topic", m.Topic, "id", m.MsgId)
+	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying, protocol.StatusRollbacked,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying, protocol.StatusTimeoutRollbacked:
 		answer, text = primitive.RollbackMessageState, "drop"
 	}

@@ -1,0 +1,120 @@
+package rocketmq
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/apache/rocketmq-client-go/v2/primitive"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// CommitSent is phase two, for the test on a real broker.
+func (p *Producer) CommitSent(ctx context.Context, sent *primitive.SendResult) error {
+	return p.end(ctx, half{
+		Message: &kept{Topic: sent.MessageQueue.Topic},
+		Result:  &result{MsgID: sent.MsgID, OffsetMsgID: sent.OffsetMsgID, MessageQueue: *sent.MessageQueue},
+	}, primitive.TransactionCommitType)
+}
+
+// logging returns a producer without RocketMQ's client, and its log.
+func logging(t *testing.T, nameServers ...string) (*Producer, *strings.Builder) {
+	log := new(strings.Builder)
+	cfg := Config{NameServers: nameServers, Logger: slog.New(slog.NewTextHandler(log, nil))}
+	p := &Producer{cfg: cfg, brokers: newBrokers(cfg)}
+	t.Cleanup(p.brokers.close)
+	return p, log
+}
+
+type fixedStatus struct {
+	tm.Coordinator
+	status protocol.GlobalStatus
+}
+
+func (f fixedStatus) Status(context.Context, string) (protocol.GlobalStatus, error) {
+	return f.status, nil
+}
+
+func TestOnlyARollbackDropsAMessage(t *testing.T) {
+	m := new(primitive.MessageExt)
+	m.WithProperty(xid.Key, "tc:8091:1")
+	for status, want := range map[protocol.GlobalStatus]primitive.LocalTransactionState{
+		protocol.StatusBegin:           primitive.UnkonwnState,
+		protocol.StatusFinished:        primitive.UnkonwnState,
+		protocol.StatusCommitted:       primitive.CommitMessageState,
+		protocol.StatusAsyncCommitting: primitive.CommitMessageState,
+		protocol.StatusCommitRetrying:  primitive.CommitMessageState,
+		protocol.StatusCommitFailed:    primitive.CommitMessageState,
+		protocol.StatusRollbacked:      primitive.RollbackMessageState,
+	} {
+		p, log := logging(t)
+		p.tm = tm.New(fixedStatus{status: status})
+		assert.Equal(t, want, p.CheckLocalTransaction(m), status)
+		assert.Equal(t, status == protocol.StatusFinished, strings.Contains(log.String(), "forgotten"), status)
+	}
+}
+
+func TestALostMessage(t *testing.T) {
+	for _, c := range []struct {
+		stored, remark string
+		lost           bool
+	}{
+		{"", "Find prepared transaction message failed", true},
+		{"UNIQ_KEY\x01m2", "", true},
+		{"UNIQ_KEY\x01m1", "OS page cache busy, please try another machine", false},
+	} {
+		h := stored(t, server(t, func(request command) (int, string) {
+			if request.Code == codeViewMessage {
+				return codeSuccess, c.stored
+			}
+			assert.NotEmpty(t, c.remark, "a decision has reached the message of another transaction")
+			return codeSystemError, c.remark
+		}))
+		p, log := logging(t)
+		assert.Equal(t, c.lost, p.end(t.Context(), h, primitive.TransactionRollbackType) == nil, c)
+		assert.Empty(t, log.String())
+		require.Error(t, p.end(t.Context(), h, primitive.TransactionCommitType))
+		assert.Equal(t, c.lost, strings.Contains(log.String(), "topic=news id=m1"), c)
+	}
+}
+
+// The successor is found through an old name server, however its address is written.
+func TestFormsOfNameServers(t *testing.T) {
+	var asked atomic.Bool
+	successor := server(t, func(command) (int, string) { asked.Store(true); return codeSuccess, "" })
+	gone := testenv.FreeAddress(t)
+	names := strings.Replace(server(t, func(command) (int, string) {
+		return codeSuccess, fmt.Sprintf(`{"brokerDatas":[{"brokerAddrs":{0:%q,1:%q},"brokerName":"broker-a"}]}`, successor, gone)
+	}), "127.0.0.1", "localhost", 1)
+	for _, form := range []string{names, "http://" + names, gone + "; https://" + names} {
+		p, _ := logging(t, form)
+		require.NoError(t, p.end(t.Context(), stored(t, gone), primitive.TransactionCommitType), form)
+		assert.True(t, asked.Swap(false))
+	}
+}
+
+// stuck is a client whose shutdown ends with its context.
+type stuck struct {
+	courier
+	ctx context.Context
+}
+
+func (s stuck) Shutdown() error { <-s.ctx.Done(); return nil }
+
+func TestCloseIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _ := logging(t)
+		p.sender, p.asked = stuck{ctx: t.Context()}, stuck{ctx: t.Context()}
+		require.ErrorIs(t, p.Close(), context.DeadlineExceeded)
+	})
+}
