@@ -101,6 +101,18 @@ func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	return r.branches[o.Branch], true
 }
 
+// preparedIn returns the branches of global transaction x that this process has prepared.
+func (r *registry) preparedIn(x string) (found []*branch) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, b := range r.branches {
+		if b.ended() && b.end == endedPrepared && b.name.xid == x {
+			found = append(found, b)
+		}
+	}
+	return found
+}
+
 // forget ends what is known of a branch: it failed in phase one, or phase two
 // has ended it.
 func (r *registry) forget(b *branch) {

@@ -203,8 +203,9 @@ func TestAConnectionThatIsKept(t *testing.T) {
 		_, kept1 := later.ExecContext(t.Context())
 		_, kept2 := kept.ExecContext(t.Context(), "UPDATE account SET balance = balance + 1 WHERE id = 3")
 		require.NoError(t, other.Rollback())
-		want := map[bool]string{true: "90 100 102", false: "90 100 100"}
-		require.Equal(t, want[kept1 == nil && kept2 == nil], e.balances())
+		require.NoError(t, kept1)
+		require.NoError(t, kept2)
+		require.Equal(t, "90 100 102", e.balances())
 		_ = later.Close() // as its connection
 	})
 }
@@ -342,6 +343,8 @@ func TestDeadlock(t *testing.T) {
 func checkMismatch(t *testing.T, e *env) {
 	ctx, _ := e.global()
 	tx, err := e.db.Begin()
+	require.NoError(t, err)
+	_, err = tx.Exec("UPDATE account SET balance = 1")
 	require.NoError(t, err)
 	_, err = tx.ExecContext(ctx, "UPDATE account SET balance = 0")
 	require.ErrorIs(t, err, xa.ErrMismatch)

@@ -1,10 +1,10 @@
 package xa
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -17,11 +17,21 @@ type conn struct {
 	// tx is the local transaction that is open, nil when none is.
 	tx *localTx
 	// detached: the session has gone with a prepared branch. The pool gets rid of
-	// the connection and opens another.
+	// the connection and opens another; a sql.Conn gets the session back after phase two.
 	detached bool
+	// closed: the session may serve another connection by now.
+	closed bool
 }
 
-// Begin is for callers without a context: outside any global transaction.
+// statement is one execution of the user's SQL.
+type statement struct {
+	query string
+	args  []driver.NamedValue
+	// result is nil for a query, and until the statement has succeeded.
+	result driver.Result
+}
+
+// Begin is for callers without a context.
 func (c *conn) Begin() (driver.Tx, error) {
 	return c.BeginTx(context.Background(), driver.TxOptions{})
 }
@@ -33,18 +43,15 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if c.tx != nil && (c.tx.xid != "" || x != "") {
 		return nil, wrap.ErrWithin
 	}
-	var tx *localTx
-	var err error
-	if x == "" || opts.ReadOnly {
-		tx, err = c.beginPlain(ctx, x, opts)
-	} else {
-		tx, err = c.begin(ctx, x, opts)
-	}
+	tx, err := c.beginLocal(ctx, x, opts, nil)
 	if err != nil {
 		return nil, err
 	}
 	// driver.Tx has no context; database/sql means that of BeginTx.
-	return boundTx{commit: func() error { return tx.commit(ctx) }, rollback: func() error { return tx.rollback(ctx) }}, nil
+	return boundTx{
+		commit:   func() error { return cmp.Or(tx.joined, tx).commit(ctx) },
+		rollback: func() error { return cmp.Or(tx.joined, tx).rollback(ctx) },
+	}, nil
 }
 
 // boundTx is a local transaction as database/sql ends it.
@@ -53,13 +60,10 @@ type boundTx struct{ commit, rollback func() error }
 func (t boundTx) Commit() error   { return t.commit() }
 func (t boundTx) Rollback() error { return t.rollback() }
 
-// errDetached is for who keeps a connection, as a sql.Conn does: the session finishes its branch, and serves others then.
-var errDetached = fmt.Errorf("%w: its session has gone with the XA branch that it has prepared; take another connection from the pool", driver.ErrBadConn)
-
 // call runs one call of the driver.
-func (c *conn) call(run func() error) error {
-	if c.detached {
-		return errDetached
+func (c *conn) call(ctx context.Context, run func() error) error {
+	if err := c.reattach(ctx); err != nil {
+		return err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,7 +71,7 @@ func (c *conn) call(run func() error) error {
 }
 
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, query, func(ctx context.Context) (driver.Result, error) {
+	return c.exec(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Result, error) {
 		result, err := wrap.ExecText(ctx, c.inner, query, args)
 		if !errors.Is(err, driver.ErrSkip) || !c.bound(ctx) {
 			return result, err
@@ -82,7 +86,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 }
 
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
-	return c.query(ctx, query, func(ctx context.Context) (driver.Rows, error) {
+	return c.query(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Rows, error) {
 		rows, err := wrap.QueryText(ctx, c.inner, query, args)
 		if !errors.Is(err, driver.ErrSkip) || !c.bound(ctx) {
 			return rows, err
@@ -102,27 +106,27 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 // prepare first is prepared at once there, so that one statement alone is one
 // branch.
 func (c *conn) bound(ctx context.Context) bool {
-	global, _ := c.global(ctx)
-	return global != ""
+	return wrap.XID(ctx) != "" || c.tx != nil && c.tx.xid != ""
 }
 
 // exec runs a statement, in the global transaction that it belongs to.
-func (c *conn) exec(ctx context.Context, query string, run func(context.Context) (driver.Result, error)) (result driver.Result, err error) {
-	global, err := c.global(ctx)
+func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (result driver.Result, err error) {
+	global, err := c.enter(ctx, st)
 	if err != nil {
 		return nil, err
 	}
 	work := func() (err error) {
 		result, err = run(ctx)
+		st.result = result
 		return err
 	}
 	switch {
 	case global == "":
-		err = c.call(work)
+		err = c.call(ctx, work)
 	case c.tx != nil:
-		err = c.tx.run(ctx, query, work)
+		err = c.tx.run(ctx, st, work)
 	default:
-		err = c.alone(ctx, global, query, work)
+		err = c.alone(ctx, global, st, work)
 	}
 	if err != nil {
 		return nil, err
@@ -131,8 +135,8 @@ func (c *conn) exec(ctx context.Context, query string, run func(context.Context)
 }
 
 // query is exec for queries.
-func (c *conn) query(ctx context.Context, query string, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
-	global, err := c.global(ctx)
+func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+	global, err := c.enter(ctx, st)
 	if err != nil {
 		return nil, err
 	}
@@ -142,11 +146,11 @@ func (c *conn) query(ctx context.Context, query string, run func(context.Context
 	}
 	switch {
 	case global == "":
-		err = c.call(work)
+		err = c.call(ctx, work)
 	case c.tx != nil && c.tx.branch == nil:
-		err = c.tx.run(ctx, query, work)
+		err = c.tx.run(ctx, st, work)
 	case c.tx != nil:
-		err = c.tx.run(ctx, query, func() error {
+		err = c.tx.run(ctx, st, func() error {
 			if err := work(); err != nil {
 				return err
 			}
@@ -154,13 +158,13 @@ func (c *conn) query(ctx context.Context, query string, run func(context.Context
 			return nil
 		})
 	default:
-		if c.res.db.reads(query) {
+		if c.res.db.reads(st.query) {
 			owned, err := c.readAlone(ctx, run)
 			if err == nil || !c.res.db.refusedWrite(err) {
 				return owned, err
 			}
 		}
-		err = c.alone(ctx, global, query, func() error {
+		err = c.alone(ctx, global, st, func() error {
 			if err := work(); err != nil {
 				return err
 			}
@@ -180,22 +184,30 @@ func (c *conn) query(ctx context.Context, query string, run func(context.Context
 	return rows, nil
 }
 
-// global tells which global transaction work with ctx belongs to.
-func (c *conn) global(ctx context.Context) (string, error) {
-	if c.tx == nil {
-		return wrap.Global(ctx, false, "")
+// enter returns the global transaction that a statement belongs to. The first statement of a local transaction that
+// began outside of one makes it join.
+func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
+	if firstWord(st.query) == "USE" {
+		c.res.switchesDatabases.Store(true)
 	}
+	if c.tx == nil {
+		return wrap.XID(ctx), nil
+	}
+	if x := wrap.XID(ctx); x != "" && c.tx.joinable {
+		return x, c.tx.join(ctx, x, st)
+	}
+	c.tx.joinable = false
 	return wrap.Global(ctx, true, c.tx.xid)
 }
 
 // alone runs a statement that is not in a local transaction, as a branch of its
 // own.
-func (c *conn) alone(ctx context.Context, global, query string, work func() error) error {
-	tx, err := c.begin(ctx, global, driver.TxOptions{})
+func (c *conn) alone(ctx context.Context, global string, st *statement, work func() error) error {
+	tx, err := c.begin(ctx, global, driver.TxOptions{}, st)
 	if err != nil {
 		return err
 	}
-	if err := tx.run(ctx, query, work); err != nil {
+	if err := tx.run(ctx, st, work); err != nil {
 		_ = tx.rollback(ctx) // on failure the connection leaves the pool
 		return err
 	}
@@ -205,8 +217,8 @@ func (c *conn) alone(ctx context.Context, global, query string, work func() erro
 // readAlone runs a query in a read-only transaction, which lasts until the rows
 // are closed.
 func (c *conn) readAlone(ctx context.Context, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
-	if c.detached {
-		return nil, errDetached
+	if err := c.reattach(ctx); err != nil {
+		return nil, err
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -238,7 +250,7 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 // PrepareContext leaves judging the statement to its execution.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	s := &stmt{conn: c, query: query}
-	err := c.call(func() (err error) {
+	err := c.call(ctx, func() (err error) {
 		s.inner, err = wrap.Prepare(ctx, c.inner, query)
 		return err
 	})
@@ -251,7 +263,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 // Lend is for what only the driver's own connection can do. In a global transaction it
 // is one piece of work of a branch, as a statement is.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
-	_, err := c.exec(ctx, lent, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
+	_, err := c.exec(ctx, &statement{query: lent}, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
 	return err
 }
 
@@ -262,7 +274,12 @@ const lent = "LOAD"
 // Close closes the connection, unless its session has gone with a branch. The
 // database rolls back what is open.
 func (c *conn) Close() error {
+	if c.closed {
+		return nil
+	}
+	c.closed = true
 	if c.detached {
+		c.res.unref(c.session)
 		return nil
 	}
 	c.mu.Lock()
@@ -272,6 +289,7 @@ func (c *conn) Close() error {
 	if c.tx != nil && c.tx.branch != nil && !c.tx.ended {
 		c.tx.ended = true
 		c.res.branches.fail(c.tx.branch)
+		c.tx.op.Done(errConnClosed)
 	}
 	return err
 }
@@ -279,7 +297,7 @@ func (c *conn) Close() error {
 // Ping asks the database whether it is there.
 func (c *conn) Ping(ctx context.Context) error {
 	if p, ok := c.inner.(driver.Pinger); ok {
-		return c.call(func() error { return p.Ping(ctx) })
+		return c.call(ctx, func() error { return p.Ping(ctx) })
 	}
 	return nil
 }
@@ -289,7 +307,7 @@ func (c *conn) ResetSession(ctx context.Context) error {
 	if c.detached || c.broken || c.tx != nil {
 		return driver.ErrBadConn
 	}
-	return c.call(func() error { return c.session.reset(ctx) })
+	return c.call(ctx, func() error { return c.session.reset(ctx) })
 }
 
 // reset readies a session for its next use. The caller holds mu.

@@ -73,6 +73,9 @@ type database interface {
 	interrupt(p place) string
 	terminate(p place) string
 
+	// probe looks once at what a slow statement waits for.
+	probe(ctx context.Context, s asker, w *waiter) (verdict, error)
+
 	// forbids is the reason why a text must not run inside a branch, or nil.
 	forbids(query string) error
 	// leaves is the reason why a text must not run in a transaction that only reads

@@ -25,6 +25,10 @@ var (
 	// Config.BranchTimeout and was rolled back. Do not retry it within this
 	// global transaction.
 	ErrBranchTimeout = errors.New("the XA branch took too long and was rolled back")
+	// ErrSelfDeadlock means that a statement was cancelled because it needs a lock that an earlier branch of its
+	// global transaction holds until that transaction ends. A retry fails in the same way.
+	ErrSelfDeadlock = errors.New("the statement waits for a lock of an earlier XA branch of its own global transaction; " +
+		"change a row in one local transaction only, or use the mode AT")
 	// ErrNotSupported: the database cannot prepare transactions; the error says
 	// what to change.
 	ErrNotSupported = errors.New("the database cannot take part by XA")

@@ -31,6 +31,8 @@ const (
 type mysqlDatabase struct {
 	mariaDB  bool
 	detaches bool
+	// dataLocks: lock waits are listed in performance_schema.
+	dataLocks bool
 	// flushes: the user may have the server write its log out. Else logDelay is how
 	// long it may take to do so by itself.
 	flushes  bool
@@ -47,6 +49,7 @@ func (d *mysqlDatabase) check(ctx context.Context, s asker) error {
 		return fmt.Errorf("ask for the server's version: %w", err)
 	}
 	d.mariaDB = strings.Contains(version, "MariaDB")
+	d.dataLocks = !d.mariaDB && !older(version, "8.0.0")
 	if oldest := d.oldest(); older(version, oldest) {
 		return fmt.Errorf("%w: the server is %s, which forgets a prepared branch when its session ends: XA needs MySQL 5.7.7 or MariaDB 10.5 at least", ErrNotSupported, version)
 	}
@@ -294,17 +297,24 @@ func (d *mysqlDatabase) prepared(ctx context.Context, s asker) ([]name, error) {
 	}
 	var names []name
 	for _, row := range rows {
-		if len(row) != 4 || text(row[0]) != strconv.Itoa(formatID) {
-			continue
-		}
-		data := text(row[3])
-		if length, err := strconv.Atoi(text(row[1])); err == nil && length <= len(data) {
-			if n, ok := nameOf(data[:length], data[length:]); ok {
-				names = append(names, n)
-			}
+		if n, ok := nameOfRecovered(row); ok {
+			names = append(names, n)
 		}
 	}
 	return names, nil
+}
+
+// nameOfRecovered reads a row of XA RECOVER; ok is false for a transaction that is not of Seata's form.
+func nameOfRecovered(row []any) (n name, ok bool) {
+	if len(row) != 4 || text(row[0]) != strconv.Itoa(formatID) {
+		return name{}, false
+	}
+	data := text(row[3])
+	length, err := strconv.Atoi(text(row[1]))
+	if err != nil || length > len(data) {
+		return name{}, false
+	}
+	return nameOf(data[:length], data[length:])
 }
 
 func (d *mysqlDatabase) evict(ctx context.Context, s asker, p place, idle time.Duration) error {

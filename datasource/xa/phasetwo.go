@@ -146,6 +146,7 @@ func (r *Resource) cut(ctx context.Context, b *branch) bool {
 	}
 	s.broken, t.ended, t.lost = true, true, errDoomed
 	r.branches.fail(b)
+	t.op.Done(errDoomed)
 	return true
 }
 
@@ -162,7 +163,7 @@ func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 	}
 	s.mu.Unlock()
 	if err == nil {
-		r.branches.recycle(s)
+		r.unref(s)
 		return true
 	}
 	_ = s.close() // then any session can finish the branch

@@ -23,6 +23,10 @@ type Resource struct {
 	// pool holds the sessions of phase two beside those that are held.
 	pool   *sql.DB
 	closed atomic.Bool
+	// probing admits one search for a self-deadlock at a time, so that phase two keeps its connections.
+	probing chan struct{}
+	// switchesDatabases: a session has run USE, so a table's name may not mean the same in all of them.
+	switchesDatabases atomic.Bool
 }
 
 var (
@@ -63,6 +67,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		return nil, err
 	}
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), pool: sql.OpenDB(inner)}
+	r.probing = make(chan struct{}, 1)
 	r.pool.SetMaxOpenConns(phaseTwoConns)
 	err = r.borrow(ctx, func(s asker) error { return r.db.check(ctx, s) })
 	if err != nil {
@@ -103,6 +108,7 @@ func (c *Connector) Resource() *Resource { return c.res }
 // finished.
 func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	for s := c.res.branches.reuse(); s != nil; s = c.res.branches.reuse() {
+		s.closeStale()
 		s.mu.Lock()
 		err := s.reset(ctx)
 		s.mu.Unlock()
@@ -119,11 +125,7 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 }
 
 func (r *Resource) conn(s *session) driver.Conn {
-	c := &conn{res: r, session: s}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.user = c
-	return wrap.ConnAlike(c, s.inner)
+	return wrap.ConnAlike(&conn{res: r, session: s}, s.inner)
 }
 
 // Driver is the wrapped driver.

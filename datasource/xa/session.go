@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"sync"
+	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
@@ -16,8 +17,11 @@ type session struct {
 	// branch of a session on which no call is under way.
 	mu    sync.Mutex
 	inner driver.Conn
-	// user is the connection of the pool that has, or had last, the session.
-	user *conn
+	// refs counts who needs a detached session: its connection until that is closed, and its prepared branch until
+	// that is finished. It is negative once the session is closed.
+	refs atomic.Int32
+	// stale are the statements that were closed while the session was detached. Only its connection uses the list.
+	stale []driver.Stmt
 	// at is where the session is, once it is known.
 	at *place
 	// reading counts the rows that are open: the connection is theirs meanwhile.
@@ -62,6 +66,7 @@ func (s *session) query(ctx context.Context, text string) ([][]any, error) {
 
 // close ends the session at the database.
 func (s *session) close() error {
+	s.refs.Store(-1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.broken = true

@@ -15,14 +15,18 @@ type stmt struct {
 	query string
 }
 
-// Close may come when the session has gone with a prepared branch; phase two
-// waits meanwhile. When it serves another connection, that may be reading rows.
+// Close does not wait for phase two of a detached session, which may be blocked in the database.
 func (s *stmt) Close() error {
-	s.conn.mu.Lock()
-	defer s.conn.mu.Unlock()
-	if s.conn.user != s.conn {
+	c := s.conn
+	switch {
+	case c.closed: // the session may serve another connection
+		return nil
+	case c.detached:
+		c.stale = append(c.stale, s.inner)
 		return nil
 	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	return s.inner.Close()
 }
 
@@ -39,13 +43,13 @@ func (s *stmt) Query(args []driver.Value) (driver.Rows, error) {
 }
 
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	return s.conn.exec(ctx, s.query, func(ctx context.Context) (driver.Result, error) {
+	return s.conn.exec(ctx, &statement{query: s.query, args: args}, func(ctx context.Context) (driver.Result, error) {
 		return wrap.ExecStmt(ctx, s.inner, args)
 	})
 }
 
 func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	return s.conn.query(ctx, s.query, func(ctx context.Context) (driver.Rows, error) {
+	return s.conn.query(ctx, &statement{query: s.query, args: args}, func(ctx context.Context) (driver.Rows, error) {
 		return wrap.QueryStmt(ctx, s.inner, args)
 	})
 }

@@ -1,6 +1,7 @@
 package xa
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"database/sql/driver"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -21,6 +23,10 @@ type localTx struct {
 	xid string
 	// plain is the driver's transaction when it is no branch.
 	plain driver.Tx
+	opts  driver.TxOptions
+	// joinable: it is outside of global transactions and has run nothing. joined has replaced it, if not nil.
+	joinable bool
+	joined   *localTx
 	// branch is what the transaction is to the coordinator, nil when it is none.
 	branch *branch
 	others *others
@@ -31,13 +37,20 @@ type localTx struct {
 	open  bool
 	ended bool
 	lost  error
+	// op makes the global commit wait, from the first write on. lastErr is the error of the last statement.
+	op      *inflight.Op
+	lastErr error
+	// footprints describe the rows that the branch has locked, on MySQL.
+	footprints []footprint
 }
 
-// beginPlain begins a transaction that is no branch: outside of global ones,
-// or one that only reads.
-func (c *conn) beginPlain(ctx context.Context, x string, opts driver.TxOptions) (*localTx, error) {
-	t := &localTx{conn: c, xid: x}
-	err := c.call(func() (err error) {
+// beginLocal begins an explicit local transaction. It is no branch outside of global ones, or if it only reads.
+func (c *conn) beginLocal(ctx context.Context, x string, opts driver.TxOptions, first *statement) (*localTx, error) {
+	if x != "" && !opts.ReadOnly {
+		return c.begin(ctx, x, opts, first)
+	}
+	t := &localTx{conn: c, xid: x, opts: opts, joinable: x == "" && c.tx == nil}
+	err := c.call(ctx, func() (err error) {
 		t.plain, err = wrap.Begin(ctx, c.inner, opts)
 		return err
 	})
@@ -48,11 +61,37 @@ func (c *conn) beginPlain(ctx context.Context, x string, opts driver.TxOptions) 
 	return t, nil
 }
 
+// join replaces an empty plain transaction by one of global transaction x: MySQL cannot make a branch of an open one.
+func (t *localTx) join(ctx context.Context, x string, first *statement) error {
+	c := t.conn
+	err := t.rollback(ctx)
+	if err == nil {
+		t.joined, err = c.beginLocal(ctx, x, t.opts, first)
+	}
+	if err != nil {
+		// The session is in autocommit mode now, so later statements must not reach it.
+		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, x, wrap.NotRepeatable(err))
+		t.joined = &localTx{conn: c, xid: x, ended: true, lost: err}
+		c.tx = t.joined
+	}
+	return err
+}
+
 // begin begins a branch: what must be asked of the session first, the
 // registration, the start. An error leaves the session as it was, or broken.
-func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions) (*localTx, error) {
-	if c.detached {
-		return nil, errDetached
+// first is the branch's first statement, if that is known.
+func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first *statement) (_ *localTx, err error) {
+	t := &localTx{conn: c, xid: x}
+	if err := t.track(first); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			t.op.Done(err)
+		}
+	}()
+	if err := c.reattach(ctx); err != nil {
+		return nil, err
 	}
 	r := c.res
 	if err := (name{xid: x}).check(); err != nil {
@@ -75,7 +114,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions) (*loc
 	if err != nil {
 		return nil, err
 	}
-	t := &localTx{conn: c, xid: x, others: apart, began: time.Now(), open: opened}
+	t.others, t.began, t.open = apart, time.Now(), opened
 	t.branch = r.branches.begin(t, x, *c.at)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
@@ -101,12 +140,13 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions) (*loc
 
 // run runs one statement inside a global transaction: of a branch, or of a local
 // transaction that only reads.
-func (t *localTx) run(ctx context.Context, query string, work func() error) error {
+func (t *localTx) run(ctx context.Context, st *statement, work func() error) (err error) {
 	r, s := t.conn.res, t.conn.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t.branch == nil {
-		if err := r.db.leaves(ctx, s, query); err != nil {
+	defer func() { t.lastErr = err }()
+	if t.plain != nil {
+		if err := r.db.leaves(ctx, s, st.query); err != nil {
 			return err
 		}
 		return work()
@@ -114,18 +154,22 @@ func (t *localTx) run(ctx context.Context, query string, work func() error) erro
 	if err := t.usable(ctx); err != nil {
 		return err
 	}
-	if err := r.db.forbids(query); err != nil {
+	if err := r.db.forbids(st.query); err != nil {
 		return err
 	}
-	if err := t.others.note(ctx, t, query); err != nil {
+	if err := t.track(st); err != nil {
 		return err
 	}
-	if err := work(); err != nil {
+	if err := t.others.note(ctx, t, st.query); err != nil {
+		return err
+	}
+	if err := t.watch(ctx, st, work); err != nil {
 		if t.usable(ctx) != nil { // and so the statement was interrupted
 			return t.withReason(err)
 		}
 		return r.db.explain(err)
 	}
+	t.record(st)
 	return nil
 }
 
@@ -153,6 +197,7 @@ func (t *localTx) undo(ctx context.Context) {
 	t.lost = fmt.Errorf("%w: it was rolled back", ErrMustRollBack)
 	if t.branch.doomed.Load() {
 		t.lost = errDoomed
+		t.op.Done(errDoomed)
 	}
 	switch {
 	case s.broken:
@@ -179,12 +224,13 @@ func (t *localTx) owned(ctx context.Context, rows driver.Rows) driver.Rows {
 
 // commit prepares the branch. When it fails, the local transaction has been
 // rolled back, but for ErrOutcomeUnknown.
-func (t *localTx) commit(ctx context.Context) error {
+func (t *localTx) commit(ctx context.Context) (err error) {
+	defer func() { t.op.Done(err) }()
 	c := t.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tx = nil
-	if t.branch == nil {
+	if t.plain != nil {
 		return t.plain.Commit()
 	}
 	if err := t.usable(ctx); err != nil {
@@ -200,7 +246,11 @@ func (t *localTx) commit(ctx context.Context) error {
 	if err := t.others.check(work, t); err != nil {
 		return t.failed(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
-	how, err := r.db.prepare(work, c.session, t.branch.name, c.at)
+	var how preparation
+	err = t.watch(work, &statement{}, func() (err error) { // deferred constraints wait for locks here
+		how, err = r.db.prepare(work, c.session, t.branch.name, c.at)
+		return err
+	})
 	if err != nil && work.Err() != nil {
 		err = errors.Join(t.tooLate(), wrap.NotRepeatable(err))
 	}
@@ -261,11 +311,7 @@ func (t *localTx) prepared(ctx context.Context) error {
 	}
 	t.branch.end = endedPrepared
 	if r.db.attached() {
-		c.detached = true
-		if r.cfg.Hold < 0 || !r.branches.hold(t.branch, c.session) {
-			c.broken = true
-			_ = c.inner.Close() // the branch is the server's now
-		}
+		c.detach(t.branch)
 	}
 	close(t.branch.over)
 	return nil
@@ -292,11 +338,12 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 
 // rollback rolls the local transaction back, as its user wants.
 func (t *localTx) rollback(ctx context.Context) error {
+	defer t.op.Done(cmp.Or(t.lastErr, errRolledBack))
 	c := t.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tx = nil
-	if t.branch == nil {
+	if t.plain != nil {
 		err := t.plain.Rollback()
 		c.broken = c.broken || err != nil
 		return err

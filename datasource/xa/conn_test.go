@@ -1,0 +1,114 @@
+package xa_test
+
+import (
+	"database/sql"
+	"database/sql/driver"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource/xa"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+func TestJoinAtTheFirstStatement(t *testing.T) {
+	on(t, func(t *testing.T, e *env) {
+		for _, end := range []func(string){e.rollback, e.commit} {
+			ctx, x := e.global()
+			tx, err := e.db.Begin()
+			require.NoError(t, err)
+			prepared, err := tx.Prepare(credit)
+			require.NoError(t, err)
+			_, err = prepared.ExecContext(ctx)
+			require.NoError(t, err)
+			_, err = tx.Exec(credit)
+			require.NoError(t, err)
+			require.NoError(t, tx.Commit())
+			require.Len(t, e.inDoubt(x), 1)
+			assert.Equal(t, "100 100 100", e.balances())
+			end(x)
+		}
+
+		ctx, x := e.global()
+		tx, err := e.db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+		require.NoError(t, err)
+		require.NoError(t, tx.QueryRowContext(ctx, "SELECT 1").Scan(new(int)))
+		_, err = tx.ExecContext(ctx, credit)
+		require.Error(t, err, "it keeps its options")
+		require.NoError(t, tx.Rollback())
+		require.Empty(t, e.tc.of(x))
+
+		e.tc.refuse = rm.ErrNotActive
+		tx, err = e.db.Begin()
+		require.NoError(t, err)
+		_, err = tx.ExecContext(ctx, credit)
+		require.ErrorIs(t, err, rm.ErrNotActive)
+		_, err = tx.Exec(credit)
+		require.ErrorIs(t, err, xa.ErrMustRollBack, "it must not autocommit")
+		require.ErrorIs(t, tx.Commit(), xa.ErrMustRollBack)
+		assert.Equal(t, "100 120 100", e.balances())
+		e.clean()
+	})
+}
+
+func TestOneConnForSeveralTransactions(t *testing.T) {
+	onMySQL(t, xa.Config{Hold: patience}, func(t *testing.T, e *env) {
+		conn, err := e.db.Conn(t.Context())
+		require.NoError(t, err)
+		_, err = conn.ExecContext(t.Context(), "SET @amount = 7")
+		require.NoError(t, err)
+		for _, end := range []func(string){e.commit, e.rollback, e.commit, e.commit} {
+			ctx, x := e.global()
+			_, err = conn.ExecContext(ctx, "UPDATE account SET balance = balance + @amount WHERE id = ?", 1)
+			require.NoError(t, err)
+			end(x)
+			e.exec(t.Context(), "SET @amount = 1000") // on another session
+		}
+		assert.Equal(t, "121 100 100", e.balances())
+
+		ctx, x := e.global()
+		_, err = conn.ExecContext(ctx, credit)
+		require.NoError(t, err)
+		_, err = conn.ExecContext(ctx, "UPDATE account SET balance = @amount WHERE id = 3")
+		require.ErrorIs(t, err, driver.ErrBadConn, "no other session has its variables")
+		e.commit(x)
+		assert.Equal(t, "121 110 100", e.balances())
+	})
+}
+
+// Close waits neither for a statement nor for a phase-two request that the database does not answer.
+func TestCloseOnABlockedDatabase(t *testing.T) {
+	on(t, func(t *testing.T, e *env) {
+		own, f := e.breakable(xa.Config{Hold: patience})
+		ctx, x := own.global()
+		conn, err := own.db.Conn(ctx)
+		require.NoError(t, err)
+		prepared, err := conn.PrepareContext(ctx, credit)
+		require.NoError(t, err)
+		_, err = prepared.ExecContext(ctx)
+		require.NoError(t, err)
+		blocked, unblock := make(chan struct{}), make(chan struct{})
+		f.set(func(query string, run func() error) error {
+			if strings.Contains(query, "COMMIT") {
+				close(blocked)
+				<-unblock
+			}
+			return run()
+		})
+		var phaseTwo sync.WaitGroup
+		phaseTwo.Go(func() { _, _ = own.connector.Resource().Commit(t.Context(), own.only(x)) })
+		<-blocked
+		waiting := own.start(t.Context(), credit)
+		e.awaitLockWait()
+		require.NoError(t, prepared.Close())
+		require.NoError(t, conn.Close())
+		require.NoError(t, own.db.Close())
+		close(unblock)
+		phaseTwo.Wait()
+		require.NoError(t, <-waiting)
+		assert.Equal(t, "100 120 100", e.balances())
+	})
+}

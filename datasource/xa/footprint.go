@@ -1,0 +1,197 @@
+package xa
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+)
+
+// Bounds of what a branch remembers: statements, and the bytes of a text or an argument.
+const (
+	maxFootprints    = 64
+	maxFootprintText = 4096
+)
+
+// footprint is a statement of MySQL that locks rows. It shows a self-deadlock to a user who may not see InnoDB's locks,
+// and is parsed only when a later statement is slow.
+type footprint struct {
+	query string
+	args  []any
+	// rows is how many rows it has locked at least, insertID the first key that it has generated.
+	rows, insertID int64
+}
+
+func footprintOf(st *statement) footprint {
+	f := footprint{query: st.query, args: make([]any, len(st.args)), rows: 1}
+	for i, arg := range st.args {
+		switch v := arg.Value.(type) {
+		case []byte:
+			f.args[i] = bytes.Clone(v[:min(len(v), maxFootprintText)])
+		case string:
+			f.args[i] = strings.Clone(v[:min(len(v), maxFootprintText)])
+		default:
+			f.args[i] = v
+		}
+	}
+	return f
+}
+
+// record remembers a statement that has succeeded.
+func (t *localTx) record(st *statement) {
+	switch {
+	case t.conn.res.cfg.Dialect != schema.MySQL:
+	case firstWord(st.query) == "ROLLBACK": // to a savepoint, which may release locks
+		t.footprints = nil
+	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(schema.MySQL, st.query):
+		f := footprintOf(st)
+		if st.result != nil {
+			f.rows, _ = st.result.RowsAffected() // zero proves nothing
+			f.insertID, _ = st.result.LastInsertId()
+		}
+		if f.rows > 0 {
+			t.footprints = append(t.footprints, f)
+		}
+	}
+}
+
+// needsOwnRows reports whether the statement selects a row that an earlier branch of this data source has locked.
+func (w *waiter) needsOwnRows(ctx context.Context) bool {
+	r := w.tx.conn.res
+	earlier := r.branches.preparedIn(w.tx.xid)
+	if len(earlier) == w.compared || r.switchesDatabases.Load() {
+		return false
+	}
+	wanted := footprintOf(w.st).parse()
+	if wanted == nil || wanted.Limit.SQL != "" { // with LIMIT it may stop short of the row
+		return false
+	}
+	var failed error
+	for _, b := range earlier {
+		for _, f := range b.tx.footprints {
+			locked := f.parse()
+			if locked == nil || locked.table() != wanted.table() {
+				continue
+			}
+			if found, err := overlap(ctx, r.pool, locked, wanted); found {
+				return true
+			} else if err != nil {
+				failed = err
+			}
+		}
+	}
+	if failed == nil {
+		w.compared = len(earlier)
+	}
+	return false
+}
+
+// rowSet is a parsed footprint.
+type rowSet struct {
+	footprint
+	*sqlparse.Statement
+}
+
+// unrepeatable finds variables, subqueries and SKIP LOCKED, with which another session may select other rows.
+var unrepeatable = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
+
+// parse returns nil unless the statement locks rows of one table that another session can select without side effects.
+func (f footprint) parse() *rowSet {
+	if sqlparse.MySQL == nil {
+		return nil
+	}
+	st, err := sqlparse.MySQL.Parse(f.query, 0)
+	if err != nil || st.Kind == sqlparse.Read || st.Kind == sqlparse.Local || st.Joined != nil || st.Params != len(f.args) {
+		return nil
+	}
+	if _, calls := sqlparse.Body(schema.MySQL, st.Where.SQL); len(calls) > 0 || st.Before.SQL != "" ||
+		unrepeatable.MatchString(st.Where.SQL+" "+st.ForUpdateSuffix) {
+		return nil
+	}
+	return &rowSet{f, st}
+}
+
+func quote(name string) string { return "`" + strings.ReplaceAll(name, "`", "``") + "`" }
+
+func (s *rowSet) table() string {
+	if s.Schema == "" {
+		return quote(s.Table)
+	}
+	return quote(s.Schema) + "." + quote(s.Table)
+}
+
+// overlap reports whether a row is in both sets. It takes no locks.
+func overlap(ctx context.Context, db *sql.DB, locked, wanted *rowSet) (found bool, err error) {
+	level := sql.LevelReadCommitted // shows the rows as the earlier statement found them
+	if locked.Kind == sqlparse.Insert {
+		level = sql.LevelReadUncommitted
+	}
+	tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: level, ReadOnly: true})
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = tx.Rollback() }() // it has only read
+	rows, err := tx.QueryContext(ctx, "SHOW COLUMNS FROM "+locked.table())
+	if err != nil {
+		return false, err
+	}
+	columns, err := wrap.ScanAll(rows)
+	if err != nil {
+		return false, err
+	}
+	isWanted, args := wanted.condition(columns)
+	isLocked, more := locked.condition(columns)
+	// If more rows match than the earlier statement has locked, it is unknown which are its own.
+	query := fmt.Sprintf("SELECT COUNT(IF(%s, 1, NULL)) > 0 AND COUNT(*) <= %d FROM (SELECT * FROM %s %s WHERE %s LIMIT %d) %s",
+		isWanted, locked.rows, locked.table(), quote(locked.Qualifier()), isLocked, locked.rows+1, quote(wanted.Qualifier()))
+	err = tx.QueryRowContext(ctx, query, append(args, more...)...).Scan(&found)
+	return found, err
+}
+
+// condition selects the rows; those of an INSERT by their primary keys. columns are the rows of SHOW COLUMNS.
+func (s *rowSet) condition(columns [][]any) (condition string, args []any) {
+	if s.Kind != sqlparse.Insert {
+		for _, i := range s.Where.Params {
+			args = append(args, s.args[i])
+		}
+		return cmp.Or(s.Where.SQL, "TRUE"), args
+	}
+	condition = "FALSE"
+	for _, row := range s.Rows {
+		operator := " OR "
+		for i, column := range columns {
+			name, key, extra := text(column[0]), text(column[3]), text(column[5])
+			if key != "PRI" {
+				continue
+			}
+			v := s.inserted(row, i, name)
+			if v == nil && s.insertID != 0 && strings.Contains(extra, "auto_increment") {
+				v = s.insertID
+			}
+			condition, args, operator = condition+operator+quote(name)+" = ?", append(args, v), " AND "
+		}
+	}
+	return condition, args
+}
+
+// inserted returns the value that a row of an INSERT has for column i of the table, or nil if it is unknown.
+func (s *rowSet) inserted(row []sqlparse.Value, i int, column string) any {
+	if s.Columns != nil {
+		i = slices.IndexFunc(s.Columns, func(c string) bool { return strings.EqualFold(c, column) })
+	}
+	switch {
+	case i < 0 || i >= len(row):
+		return nil
+	case row[i].Kind == sqlparse.ValueParam:
+		return s.args[row[i].Param]
+	}
+	return row[i].Literal
+}

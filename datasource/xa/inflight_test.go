@@ -1,0 +1,108 @@
+package xa_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// decider carries out the decisions of a transaction manager.
+type decider struct {
+	tm.Coordinator
+	e *env
+}
+
+func (d decider) Begin(context.Context, string, time.Duration) (string, error) {
+	_, x := d.e.global()
+	return x, nil
+}
+
+func (d decider) Commit(_ context.Context, x string) (protocol.GlobalStatus, error) {
+	d.e.commit(x)
+	return protocol.StatusCommitted, nil
+}
+
+func (d decider) Rollback(_ context.Context, x string) (protocol.GlobalStatus, error) {
+	d.e.rollback(x)
+	return protocol.StatusRollbacked, nil
+}
+
+// The function debits and returns while a goroutine's local transaction has credited: both count, or neither.
+func TestRunAwaitsABranch(t *testing.T) {
+	on(t, func(t *testing.T, e *env) {
+		transfer := func(end func(*sql.Tx) error) error {
+			return tm.New(decider{e: e}).Run(t.Context(), tm.Options{Name: "transfer"}, func(ctx context.Context) error {
+				e.change(ctx, 1, -10)
+				tx, err := e.db.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				_, err = tx.ExecContext(ctx, credit)
+				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { go end(tx) }})
+				return err
+			})
+		}
+		require.ErrorContains(t, transfer((*sql.Tx).Rollback), "an XA branch on")
+		assert.Equal(t, "100 100 100", e.balances())
+		require.NoError(t, transfer((*sql.Tx).Commit))
+		assert.Equal(t, "90 110 100", e.balances())
+	})
+}
+
+func TestWhatACommitAwaits(t *testing.T) {
+	on(t, func(t *testing.T, e *env) {
+		e.exec(t.Context(), "CREATE FUNCTION spend() RETURNS INT "+map[bool]string{false: "DETERMINISTIC"}[e.server == "PostgreSQL"]+" RETURN 1")
+		expired, cancel := context.WithCancel(t.Context())
+		cancel()
+		for query, awaited := range map[string]bool{
+			credit: true, "SELECT spend()": true, "SAVEPOINT a": false,
+			"SELECT COUNT(*) FROM account WHERE id IN (1, 2) AND (balance > 0)": false,
+			"SELECT id FROM account FOR UPDATE":                                 false,
+		} {
+			ctx, x := e.global()
+			group := inflight.Open(x)
+			defer group.Close()
+			tx, err := e.db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			_, err = tx.Exec(query)
+			require.NoError(t, err)
+			_, err = group.Seal(expired)
+			if assert.Equal(t, awaited, err != nil, query) && !awaited {
+				_, err = tx.Exec(credit)
+				assert.ErrorIs(t, err, rm.ErrNotActive)
+			}
+			require.NoError(t, tx.Rollback())
+			assert.ErrorIs(t, <-e.start(ctx, credit), rm.ErrNotActive)
+			assert.Len(t, e.tc.of(x), 1, "a late write registers no branch")
+		}
+
+		for cause, end := range map[string]func(c driver.Conn, x string){
+			"connection was closed": func(c driver.Conn, _ string) { _ = c.Close() },
+			"rolling back":          func(_ driver.Conn, x string) { e.rollback(x) },
+		} {
+			ctx, x := e.global()
+			group := inflight.Open(x)
+			defer group.Close()
+			c, err := e.connector.Connect(ctx)
+			require.NoError(t, err)
+			defer c.Close()
+			_, err = c.(modernConn).BeginTx(ctx, driver.TxOptions{})
+			require.NoError(t, err)
+			_, err = c.(modernConn).ExecContext(ctx, credit, nil)
+			require.NoError(t, err)
+			group.Watch()
+			end(c, x)
+			failures, err := group.Seal(expired)
+			require.NoError(t, err)
+			assert.ErrorContains(t, failures.Write, cause)
+		}
+	})
+}
