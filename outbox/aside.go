@@ -2,6 +2,7 @@ package outbox
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"strings"
@@ -61,25 +62,37 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 // Retry has messages sent that were set aside, by their ids, and returns how many there
 // were. Later messages with the same key may have been sent in the meantime.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
-	return o.settle(ctx, "UPDATE qiao_outbox SET set_aside = 0, attempts = 0 WHERE set_aside = 1 AND message_id IN ", ids)
+	return o.settle(ctx, "UPDATE "+o.byID+" SET set_aside = 0, attempts = 0", ids)
 }
 
 // Discard deletes messages that were set aside, by their ids, and returns how many there
 // were.
 func (o *Outbox) Discard(ctx context.Context, ids ...string) (int64, error) {
-	return o.settle(ctx, "DELETE FROM qiao_outbox WHERE set_aside = 1 AND message_id IN ", ids)
+	return o.settle(ctx, o.deleteByID, ids)
 }
 
-func (o *Outbox) settle(ctx context.Context, statement string, ids []string) (int64, error) {
+// settle runs a statement on set-aside messages. It finds their rows first: message_id has no index, and a statement
+// that searched for it would lock the whole table against the relay and the application.
+func (o *Outbox) settle(ctx context.Context, statement string, ids []string) (n int64, err error) {
 	if len(ids) == 0 {
 		return 0, nil
 	}
 	list, args := in(ids)
-	result, err := o.db.ExecContext(outside(ctx), o.sql(statement+list), args...)
-	if err != nil {
-		return 0, fmt.Errorf("outbox: messages that were set aside: %w", err)
+	var found []rowID
+	query := "SELECT id, message_id FROM qiao_outbox WHERE set_aside = 1 AND message_id IN " + list + " ORDER BY id"
+	err = o.each(outside(ctx), query, args, func(rows *sql.Rows) error {
+		var r rowID
+		err := rows.Scan(&r.id, &r.message)
+		found = append(found, r)
+		return err
+	})
+	if err == nil {
+		n, err = o.change(outside(ctx), statement+" WHERE set_aside = 1 AND", found)
 	}
-	return result.RowsAffected()
+	if err != nil {
+		return n, fmt.Errorf("outbox: messages that were set aside: %w", err)
+	}
+	return n, nil
 }
 
 // note writes down why a message failed, counts the attempt if it counts, and sets the

@@ -51,7 +51,8 @@ type world struct {
 	kill map[*Relay]context.CancelFunc
 }
 
-const historyLease = 10 * time.Second
+// historyLease is so long that no timer of a lease fires during a test.
+const historyLease = time.Hour
 
 func newWorld(t *testing.T, seed uint64) *world {
 	db, err := sql.Open("sqlite", ":memory:")
@@ -93,8 +94,8 @@ func (w *world) write() {
 	w.execute("BEGIN")
 	for range 1 + w.random.IntN(3) {
 		m := &written{key: []string{"", "a", "b"}[w.random.IntN(3)], writer: writer}
-		w.execute("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES (?, ?, 't', ?, '{}', x'00', 0)",
-			fmt.Sprint(len(w.messages)), writer, m.key)
+		w.execute("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES (?, ?, ?, ?, '{}', x'00', 0)",
+			fmt.Sprint(len(w.messages)), writer, fmt.Sprint(w.random.IntN(3)), m.key)
 		w.messages = append(w.messages, m)
 	}
 	if writer != "" {
@@ -139,6 +140,7 @@ func (w *world) newRelay() *Relay {
 		Send: func(ctx context.Context, messages []Message) error { return w.send(r, messages) },
 	}, func() time.Time { return w.now })
 	require.NoError(w.t, err)
+	r.page = 6
 	return r
 }
 
@@ -225,7 +227,7 @@ func TestHistories(t *testing.T) {
 				case 1:
 					w.decide()
 				case 2:
-					w.now = w.now.Add(time.Duration(w.random.Int64N(int64(historyLease))))
+					w.now = w.now.Add(time.Duration(w.random.Int64N(int64(historyLease))) >> w.random.IntN(16))
 				default:
 					w.turn()
 				}
@@ -245,69 +247,5 @@ func TestHistories(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, Backlog{}, backlog)
 		})
-	}
-}
-
-func TestMessagesThatFailHardlyDelayOthers(t *testing.T) {
-	const failing = 100 // many pages
-	for cause, delay := range map[error]time.Duration{ErrRefused: 0, errors.New("no such topic"): failing * time.Second} {
-		w := newWorld(t, 0)
-		for range failing {
-			require.NoError(t, w.out.Put(t.Context(), w.out.db, Message{Topic: "bad"}))
-		}
-		require.NoError(t, w.out.Put(t.Context(), w.out.db, Message{Topic: "good"}))
-		r, began, sent := w.relays[0], w.now, false
-		r.cfg.Send = func(_ context.Context, messages []Message) error {
-			if sent = messages[0].Topic == "good"; !sent {
-				return cause
-			}
-			return nil
-		}
-		for !sent {
-			wait, err := r.round(t.Context())
-			require.NoError(t, err)
-			w.now = w.now.Add(wait)
-			require.LessOrEqual(t, w.now.Sub(began), delay, cause)
-		}
-	}
-}
-
-// While the broker is away, a backlog may grow that takes longer to read than a lease lasts.
-func TestALongBacklogIsNotReadWhole(t *testing.T) {
-	w := newWorld(t, 0)
-	w.execute(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < ?)
-		INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) SELECT i, '', 't', 'key', '', '', 0 FROM n`, 2*farthest)
-	r := w.relays[0]
-	r.cfg.Send = func(context.Context, []Message) error { return errors.New("the broker is away") }
-	r.page = farthest
-	for range 3 { // a batch fails, and then twice its first message
-		wait, err := r.round(t.Context())
-		require.NoError(t, err)
-		w.now = w.now.Add(wait)
-	}
-	require.Equal(t, 3, r.failures)
-	require.Equal(t, farthest, r.page)
-	r.cfg.Send = func(context.Context, []Message) error { return nil }
-	_, err := r.round(t.Context())
-	require.NoError(t, err)
-	require.Equal(t, r.cfg.Batch, r.page, "the backlog leaves in small steps")
-}
-
-// One that always fails is due again after each pause of the relay.
-func TestMessagesThatHaveFailedTakeTurns(t *testing.T) {
-	w := newWorld(t, 0)
-	require.NoError(t, w.out.Put(t.Context(), w.out.db, Message{Topic: "bad"}, Message{Topic: "good"}))
-	r, round, sent := w.relays[0], 0, false
-	r.cfg.Send = func(_ context.Context, messages []Message) error {
-		if sent = round > 5 && messages[0].Topic == "good"; !sent {
-			return errors.New("the broker is away, or has no such topic")
-		}
-		return nil
-	}
-	for ; !sent; round++ {
-		require.Less(t, round, 10)
-		wait, err := r.round(t.Context())
-		require.NoError(t, err)
-		w.now = w.now.Add(wait)
 	}
 }

@@ -3,6 +3,7 @@ package outbox
 import (
 	"context"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -34,7 +35,7 @@ func (l *lease) hold(ctx context.Context, o *Outbox, now func() time.Time) (held
 		return false, fmt.Errorf("find out which relay holds the lease: %w", err)
 	}
 	if owner != l.owner || beat != l.beat || l.since.IsZero() {
-		l.owner, l.beat, l.since = owner, beat, start
+		l.owner, l.beat, l.since = owner, beat, now() // not start: the query may have waited
 	}
 	// The owner has counted before this relay saw it, and stops a quarter earlier.
 	if owner != l.me && owner != "" && start.Sub(l.since) < l.length+l.length/4 {
@@ -51,6 +52,32 @@ func (l *lease) hold(ctx context.Context, o *Outbox, now func() time.Time) (held
 	}
 	l.until = start.Add(l.length)
 	return true, nil
+}
+
+// keep renews a held lease until stop is called; nothing else may use l meanwhile. The context ends when the lease expires.
+func (l *lease) keep(ctx context.Context, o *Outbox, now func() time.Time) (leased context.Context, stop func()) {
+	leased, cancel := context.WithCancel(ctx)
+	expiry := time.AfterFunc(l.until.Sub(now()), cancel)
+	stopping := make(chan struct{})
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for leased.Err() == nil {
+			select {
+			case <-stopping:
+				return
+			case <-time.After(l.length / 16):
+			}
+			if held, _ := l.hold(leased, o, now); held { // after an error it tries again while the lease lasts
+				expiry.Reset(l.until.Sub(now()))
+			}
+		}
+	})
+	return leased, sync.OnceFunc(func() {
+		close(stopping)
+		renewing.Wait() // canceling a statement would cost its connection
+		expiry.Stop()
+		cancel()
+	})
 }
 
 // release lets another relay go on at once.

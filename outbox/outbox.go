@@ -50,6 +50,9 @@ type Outbox struct {
 	postgres bool
 	// locking has a query answered by the primary, also behind a proxy that sends reads to replicas.
 	locking string
+	// byID names the table, and deleteByID begins a DELETE, in statements that lock rows by their ids. Without a hint
+	// MySQL and MariaDB scan a small table, and so wait for every uncommitted row in it.
+	byID, deleteByID string
 }
 
 // Open returns the outbox of a database, whose tables CreateTables has made. Driver is
@@ -59,8 +62,13 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 		return nil, err
 	}
 	o := &Outbox{db: db, postgres: driver == "pgx", locking: " FOR UPDATE"}
-	if driver == "sqlite" {
+	o.byID, o.deleteByID = "qiao_outbox", "DELETE FROM qiao_outbox"
+	switch driver {
+	case "sqlite":
 		o.locking = ""
+	case "mysql":
+		o.byID += " FORCE INDEX (PRIMARY)"
+		o.deleteByID = "DELETE qiao_outbox FROM " + o.byID // only the multiple-table form takes a hint
 	}
 	for table, command := range map[string]string{
 		"qiao_outbox": "outbox-table", "qiao_outbox_relay": "outbox-table", "undo_log": "undo-table",

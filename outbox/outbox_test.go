@@ -29,6 +29,14 @@ func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 // patience ends a test that hangs.
 const patience = time.Minute
 
+var databases = map[string]struct {
+	driver string
+	dsn    func(testing.TB) string
+}{
+	"MariaDB": {"mysql", testenv.MariaDB}, "MySQL": {"mysql", testenv.MySQL},
+	"PostgreSQL": {"pgx", testenv.PostgreSQL}, "SQLite": {"sqlite", testenv.SQLite},
+}
+
 // place is a database with an outbox.
 type place struct {
 	driver, dsn string
@@ -98,13 +106,7 @@ func TestMessagesWaitForTheGlobalTransaction(t *testing.T) {
 		defer cancel()
 		require.NoError(t, c.Close(ctx))
 	})
-	for name, on := range map[string]struct {
-		driver string
-		dsn    func(testing.TB) string
-	}{
-		"MariaDB": {"mysql", testenv.MariaDB}, "MySQL": {"mysql", testenv.MySQL},
-		"PostgreSQL": {"pgx", testenv.PostgreSQL}, "SQLite": {"sqlite", testenv.SQLite},
-	} {
+	for name, on := range databases {
 		t.Run(name, func(t *testing.T) {
 			p := newPlace(t, on.driver, on.dsn(t))
 			db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: p.driver, DSN: p.dsn})

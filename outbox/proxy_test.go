@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -15,11 +16,11 @@ import (
 	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
-// splitting is a proxy that sends every second read to a replica.
+// splitting is a proxy that sends half of the reads to a replica.
 type splitting struct {
 	driver           driver.Driver
 	primary, replica string
-	reads            int
+	random           rand.PCG
 }
 
 func (s *splitting) Driver() driver.Driver { return s.driver }
@@ -47,7 +48,7 @@ func (c *splitConn) ExecContext(ctx context.Context, query string, args []driver
 
 func (c *splitConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	to := c.Conn
-	if c.proxy.reads++; c.proxy.reads%2 == 0 {
+	if c.proxy.random.Uint64()%2 == 0 {
 		to = c.replica
 	}
 	return to.(driver.QueryerContext).QueryContext(ctx, query, args)
@@ -76,7 +77,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 		require.NoError(t, err, statement)
 	}
 	var sent []string
-	r, err := newRelay(out, RelayConfig{Send: func(_ context.Context, messages []Message) error {
+	r, err := newRelay(out, RelayConfig{Lease: time.Hour, Send: func(_ context.Context, messages []Message) error {
 		for _, m := range messages {
 			sent = append(sent, m.ID)
 		}
@@ -84,7 +85,7 @@ func TestBehindAProxyThatSplitsReads(t *testing.T) {
 	}}, time.Now)
 	require.NoError(t, err)
 	rounds := func() {
-		for range 10 {
+		for range 100 {
 			_, err := r.round(t.Context())
 			require.NoError(t, err)
 		}

@@ -1,0 +1,176 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"time"
+)
+
+const (
+	// databaseWait bounds the statements before a call of Send, and those after it.
+	databaseWait = time.Minute
+	// firstWidth bounds the first batch, for which the broker's speed is not known.
+	firstWidth = 16
+)
+
+// round makes one call of Send, if there is anything to send and this relay may. The error
+// is the database's; wait is the time until the next round.
+func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
+	reading, cancel := context.WithTimeout(ctx, databaseWait)
+	defer cancel()
+	defer context.AfterFunc(r.closing, cancel)()
+	if held, err := r.lease.hold(reading, r.out, r.now); err != nil || !held {
+		r.queue = queue{}
+		return r.cfg.Lease / 4, err
+	}
+	leased, stopRenewing := r.lease.keep(ctx, r.out, r.now)
+	defer stopRenewing()
+	if err := r.deleteSent(ctx); err != nil {
+		return 0, err
+	}
+	chosen, wait, err := r.choose(reading)
+	if err != nil || len(chosen) == 0 {
+		return wait, err
+	}
+	if r.failed.suspects(chosen[0]) {
+		defer r.queue.rewind()
+	}
+	messages, batch, err := r.out.read(reading, chosen)
+	if errors.Is(err, errUnreadable) {
+		return 0, r.blame(ctx, messages[0], batch, err)
+	}
+	if len(batch) < len(chosen) { // the snapshot is out of date
+		defer func() { r.queue = queue{} }()
+	}
+	if err != nil || len(batch) == 0 {
+		return r.cfg.Poll, err
+	}
+
+	first, rows := messages[0], make([]rowID, len(batch)) // Send may change its messages
+	for i, e := range batch {
+		rows[i] = rowID{e.id, messages[i].ID}
+	}
+	began := r.now()
+	err = r.send(leased, messages, stopRenewing)
+	took := max(r.now().Sub(began), 1)
+	if err != nil {
+		return r.sendFailed(ctx, first, batch, took, err)
+	}
+	// A batch should end well within its time limit, and before Close would cancel it.
+	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
+	r.width = int(min(fitting+1, float64(min(2*r.width, r.cfg.Batch))))
+	r.failed.accepted(batch)
+	r.queue.remove(batch)
+	r.sent = rows
+	return 0, r.deleteSent(ctx)
+}
+
+// choose returns the messages for one call of Send, or else how long to wait.
+func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration, err error) {
+	q := &r.queue
+	if batch = q.batch(r.width, &r.failed); len(batch) == 0 {
+		refreshed, err := q.refresh(ctx, r.out, r.page, r.now)
+		if err != nil {
+			*q = queue{} // a smaller snapshot may succeed
+			return nil, 0, err
+		}
+		if refreshed && !q.partial {
+			r.failed.retain(q.entries)
+		}
+		batch = q.batch(r.width, &r.failed)
+	}
+	suspect, wait := r.failed.due(q.suspects, r.now())
+	switch {
+	case suspect != nil && (len(batch) == 0 || r.failed.broker.times == 0): // after a failure others go first
+		return []*entry{suspect}, 0, nil
+	case len(batch) > 0 || q.hasMore():
+		return batch, 0, nil
+	case len(q.suspects) > 0:
+		return nil, min(wait, r.cfg.Poll), nil
+	}
+	return nil, r.cfg.Poll, nil
+}
+
+// sendWait is how long Send may take for one message.
+func (r *Relay) sendWait() time.Duration { return max(r.cfg.Lease, 10*time.Second) }
+
+// errNotSent says that the relay was closed or lost its lease before it could call Send.
+var errNotSent = errors.New("the relay may not send")
+
+// send calls Send, and overdue if Send outlasts its context. It turns a panic into an error: the process does other
+// work, too.
+func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (err error) {
+	r.sending <- struct{}{}
+	defer func() { <-r.sending }()
+	if r.closing.Err() != nil || ctx.Err() != nil {
+		return errNotSent
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(len(messages), 6))*r.sendWait())
+	defer cancel()
+	defer context.AfterFunc(r.sendCanceled, cancel)()
+	defer context.AfterFunc(ctx, overdue)()
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("panic: %v\n%s", v, debug.Stack())
+		}
+	}()
+	return r.cfg.Send(ctx, messages)
+}
+
+// sendFailed handles an error of Send for a batch that begins with m. Its results are those of round.
+func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took time.Duration, cause error) (wait time.Duration, err error) {
+	if errors.Is(cause, errNotSent) || r.sendCanceled.Err() != nil {
+		return 0, nil
+	}
+	if !errors.Is(cause, ErrRefused) {
+		r.failed.add(batch, r.now(), took)
+		if r.failed.broker.times > 1 { // the broker may be down, and there may be many topics to try
+			wait = firstPause / 2
+		}
+	}
+	if len(batch) == 1 {
+		return wait, r.blame(ctx, m, batch, cause)
+	}
+	r.width = 1
+	r.cfg.Logger.Debug("messages of the outbox were not sent and go one by one", "messages", len(batch), "error", cause)
+	return wait, nil
+}
+
+// blame records in the table why m, the only message of batch, has failed, and sets it aside if it is time.
+func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) error {
+	id := batch[0].id
+	f := r.failed.messages[id]
+	counts := f != nil && f.alone
+	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
+	if !hopeless && !counts && f.times > 1 {
+		return nil // the broker may be down
+	}
+	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	defer cancel()
+	aside, err := r.out.note(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
+	if err != nil {
+		return err
+	}
+	level, text := slog.LevelWarn, "a message of the outbox was not sent; the relay tries again"
+	if aside {
+		level, text = slog.LevelError, "a message of the outbox is set aside: somebody has to look at it"
+		r.queue.remove(batch)
+		delete(r.failed.messages, id)
+	}
+	r.cfg.Logger.Log(ctx, level, text, "message", m.ID, "topic", m.Topic, "key", m.Key, "xid", m.XID, "error", cause)
+	return nil
+}
+
+// deleteSent deletes what was sent. Until it succeeds nothing else is sent, since a crash would repeat it all.
+func (r *Relay) deleteSent(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, databaseWait)
+	defer cancel()
+	if _, err := r.out.change(ctx, r.out.deleteByID+" WHERE", r.sent); err != nil {
+		return fmt.Errorf("delete messages that were sent: %w", err)
+	}
+	r.sent = nil
+	return nil
+}
