@@ -68,6 +68,13 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	return nil
 }
 
+// AfterClose calls f when the client closes. Package datasource uses it for resources that have no other owner.
+func (b branches) AfterClose(f func()) {
+	if !b.c.spawn(func() { <-b.c.stopped; f() }) {
+		f()
+	}
+}
+
 // tell makes a resource known to a connected node. It goes on when ctx has ended:
 // a caller that gives up must not leave a node half informed.
 func (b branches) tell(ctx context.Context, l *link, id string, generation int) {

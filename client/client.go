@@ -32,8 +32,9 @@ type Client struct {
 	// compressors is the working memory of all connections, if messages are packed.
 	compressors compress.Pool
 	// handle takes the orders of all connections.
-	handle func(*rpc.Conn, rpc.Request)
-	stop   context.CancelFunc
+	handle  func(*rpc.Conn, rpc.Request)
+	stop    context.CancelFunc
+	stopped <-chan struct{} // closed by stop
 
 	mu      sync.Mutex
 	closing bool
@@ -59,6 +60,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		resources: rm.NewManager(cfg.Logger),
 		pool:      newPool(),
 		stop:      stop,
+		stopped:   running.Done(),
 	}
 	c.orders = newDispatcher(c.resources, &c.traces, cfg)
 	c.orders.withdraw = func(conn *rpc.Conn, resource string) {
