@@ -1,7 +1,9 @@
 package upgrade
 
 import (
+	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -10,6 +12,12 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/build"
 )
+
+// -write records what this version stores, in the directory of a new format.
+var write = flag.String("write", os.Getenv(writeVariable), "directory below testdata to which to write what this version stores")
+
+// writeVariable hands -write to a test that runs in a process of its own.
+const writeVariable = "QIAO_TEST_WRITE"
 
 // qiao version names the formats of which there are samples here.
 func TestVersionNamesTheFormatsThatAreTested(t *testing.T) {

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -37,14 +36,10 @@ func TestCommandsSettingsAndMetricsStay(t *testing.T) {
 			offers["path "+path] = true
 		}
 	}
-	if *write != "" {
-		text := strings.Join(slices.Sorted(maps.Keys(offers)), "\n") + "\n"
-		require.NoError(t, os.WriteFile(filepath.Join("testdata", *write, "offers.txt"), []byte(text), 0o644))
+	if *release != "" {
+		record(t, "offers.txt", []byte(strings.Join(slices.Sorted(maps.Keys(offers)), "\n")+"\n"))
 	}
-	files, err := filepath.Glob("testdata/*/offers.txt")
-	require.NoError(t, err)
-	require.NotEmpty(t, files)
-	for _, file := range files {
+	for _, file := range recorded(t, "offers.txt") {
 		for _, offer := range lines(t, file) {
 			if !offers[offer] && correctedOffers[offer] == "" {
 				t.Errorf("%s: this version lacks: %s", file, offer)

@@ -4,6 +4,8 @@ import (
 	"archive/zip"
 	"bytes"
 	"flag"
+	"go/ast"
+	"go/parser"
 	"go/token"
 	"go/types"
 	"maps"
@@ -17,98 +19,98 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/gcexportdata"
-	"golang.org/x/tools/go/packages"
-
-	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
-// -write records what this version offers and reads, in the directory of a new format.
-var write = flag.String("write", os.Getenv(writeVariable), "directory below testdata to which to write what this version offers and reads")
+var release = flag.String("release", "", "record what this version offers, as the release with this commit")
 
-// writeVariable hands -write to a test that runs in a process of its own.
-const writeVariable = "QIAO_TEST_WRITE"
+// record stores a file of the release that -release names.
+func record(t *testing.T, name string, content []byte) {
+	t.Helper()
+	dir := filepath.Join("testdata", "releases", *release)
+	require.NoError(t, os.MkdirAll(dir, 0o755))
+	require.NoError(t, os.WriteFile(filepath.Join(dir, name), content, 0o644))
+}
 
-const module = "github.com/qiao-tx/qiao/"
-
-// offered are the packages that the README and docs name and those whose types they
-// expose, by the directory of their module.
-var offered = map[string][]string{
-	"../..": {
-		"client", "client/carry", "client/grpc", "client/http", "client/naming", "client/naming/etcd", "client/naming/file",
-		"datasource", "datasource/at", "datasource/schema", "datasource/xa",
-		"outbox",
-		"protocol", "protocol/xid",
-		"rm", "rm/action", "rm/compensation", "rm/tcc", "rm/tcc/barrier", "rm/tcc/fence", "rm/tcc/remote",
-		"saga", "saga/grpcservice", "saga/httpservice", "saga/machine", "saga/sagalog", "saga/statelang",
-		"server/servertest",
-		"tm",
-	},
-	"../../client/connect":  {"client/connect"},
-	"../../client/dubbo":    {"client/dubbo", "client/dubbo/sagaservice"},
-	"../../client/gin":      {"client/gin"},
-	"../../client/rocketmq": {"client/rocketmq"},
-	"../../client/sentinel": {"client/sentinel"},
+// recorded returns the path of each release's file with that name.
+func recorded(t *testing.T, name string) (files []string) {
+	t.Helper()
+	releases, err := Releases(root)
+	require.NoError(t, err)
+	require.Subset(t, releases, []string{"684ec48", "498f091e"})
+	for _, commit := range releases {
+		files = append(files, filepath.Join("testdata", "releases", commit, name))
+	}
+	return files
 }
 
 // Programs that compiled against a release compile against this version.
 func TestPackagesAreCompatible(t *testing.T) {
-	current := map[string]*types.Package{}
-	for dir, names := range offered {
-		for _, p := range load(t, dir, names) {
-			current[p.Path()] = p
-		}
+	current := loadSupported(t)
+	if *release != "" {
+		record(t, "packages.zip", archivePackages(t, current))
 	}
-	if *write != "" {
-		writePackages(t, filepath.Join("testdata", *write, "packages.zip"), current)
-	}
-	files, err := filepath.Glob("testdata/*/packages.zip")
-	require.NoError(t, err)
-	require.NotEmpty(t, files)
-	for _, file := range files {
+	for _, file := range recorded(t, "packages.zip") {
 		old := readPackages(t, file)
 		require.GreaterOrEqual(t, len(old), 32, "packages in %s", file)
 		for path, was := range old {
 			now := current[path]
 			if now == nil {
-				t.Errorf("%s: package %s is gone", file, path)
+				t.Errorf("%s: package %s is gone from %s", file, path, packagesPage)
 				continue
 			}
 			for _, message := range incompatible(was, now) {
-				if !accepted(path, message) {
-					t.Errorf("%s: %s: %s", file, path, message)
-				}
+				t.Errorf("%s: %s: %s", file, path, message)
 			}
 		}
 	}
 }
 
-// incompatible returns what of a package has changed so that programs break. apidiff
-// takes a type that has moved for another one, though an alias stands in its place: it
-// is compared with the type of that name where it is now.
+func TestChangesBehindAnAliasAreFound(t *testing.T) {
+	version := func(public, hidden string) *types.Package {
+		set, fset := packageSet{}, token.NewFileSet()
+		for _, source := range []string{"package hidden;" + hidden, "package public;" + public} {
+			file, err := parser.ParseFile(fset, "", source, 0)
+			require.NoError(t, err)
+			path := module + file.Name.Name
+			set[path], err = (&types.Config{Importer: set}).Check(path, fset, []*ast.File{file}, nil)
+			require.NoError(t, err)
+		}
+		return set[module+"public"]
+	}
+	const alias, original = `import "` + module + `hidden"; type T = hidden.T`, "type T struct{ A int }"
+	for _, was := range []*types.Package{version(original, ""), version(alias, original+"; func Unrelated() {}")} {
+		require.Empty(t, incompatible(was, version(alias, "type T struct{ A, B int }")))
+		require.Contains(t, incompatible(was, version(alias, "type T struct{ B int }")), "T.A: removed")
+	}
+}
+
+// incompatible returns the changes of a package that break programs. apidiff does not look
+// behind an alias for another package's type, so such types are compared where they are defined.
 func incompatible(was, now *types.Package) []string {
 	messages := breaking(was, now)
-	homes := map[*types.Package][]string{}
 	for _, name := range was.Scope().Names() {
-		before, _ := was.Scope().Lookup(name).(*types.TypeName)
-		alias, _ := now.Scope().Lookup(name).(*types.TypeName)
-		if before == nil || before.IsAlias() || alias == nil || !alias.IsAlias() {
+		before, after := definition(was, name), definition(now, name)
+		if before == nil || after == nil || before.Pkg() == was && after.Pkg() == now {
 			continue
 		}
-		named, ok := types.Unalias(alias.Type()).(*types.Named)
-		if !ok || named.Obj().Pkg() == now || named.Obj().Pkg() == nil {
-			continue
-		}
-		home := named.Obj().Pkg()
-		if _, ok := homes[home]; !ok {
-			homes[home] = breaking(was, home)
-		}
-		for _, message := range homes[home] {
-			if rest, ok := strings.CutPrefix(strings.TrimLeft(message, "(*"), name); ok && strings.ContainsAny(rest[:1], ".):[") {
+		for _, message := range breaking(before.Pkg(), after.Pkg()) {
+			rest, ok := strings.CutPrefix(strings.TrimLeft(message, "(*"), before.Name())
+			if ok && strings.ContainsAny(rest[:1], ".):[") {
 				messages = append(messages, message)
 			}
 		}
 	}
 	return messages
+}
+
+// definition returns the defined type that an exported name stands for, or nil.
+func definition(p *types.Package, name string) *types.TypeName {
+	if object, ok := p.Scope().Lookup(name).(*types.TypeName); ok && object.Exported() {
+		if named, ok := types.Unalias(object.Type()).(*types.Named); ok && named.Obj().Pkg() != nil {
+			return named.Obj()
+		}
+	}
+	return nil
 }
 
 // otherPackage is the beginning of a type's name that tells where it is.
@@ -126,42 +128,9 @@ func breaking(was, now *types.Package) (messages []string) {
 	return messages
 }
 
-// acceptedChanges are incompatible by apidiff's rules, and break no program that was
-// written by the documentation. Each has its reason beside it.
-var acceptedChanges = map[string][]string{}
-
-func accepted(path, message string) bool {
-	return slices.ContainsFunc(acceptedChanges[strings.TrimPrefix(path, module)], func(part string) bool {
-		return strings.HasPrefix(message, part)
-	})
-}
-
-// load returns the packages of one module with their types.
-func load(t *testing.T, dir string, names []string) []*types.Package {
+// archivePackages returns an archive of the types of all packages, a file for each.
+func archivePackages(t *testing.T, byPath packageSet) []byte {
 	t.Helper()
-	paths := make([]string, len(names))
-	for i, name := range names {
-		paths[i] = module + name
-	}
-	testenv.UsesTree()
-	loaded, err := packages.Load(&packages.Config{
-		Mode: packages.NeedName | packages.NeedTypes | packages.NeedExportFile | packages.NeedImports, Dir: dir,
-		BuildFlags: testenv.RaceFlags(strings.TrimPrefix(dir, "../../"), testenv.BuildFlags()), // as make test has compiled them
-	}, paths...)
-	require.NoError(t, err)
-	require.Len(t, loaded, len(names))
-	var found []*types.Package
-	for _, p := range loaded {
-		require.Empty(t, p.Errors, p.PkgPath)
-		found = append(found, p.Types)
-	}
-	return found
-}
-
-// writePackages makes an archive of the types of all packages, a file for each.
-func writePackages(t *testing.T, file string, byPath map[string]*types.Package) {
-	t.Helper()
-	require.NoError(t, os.MkdirAll(filepath.Dir(file), 0o755))
 	var content bytes.Buffer
 	archive := zip.NewWriter(&content)
 	for _, path := range slices.Sorted(maps.Keys(byPath)) {
@@ -170,19 +139,19 @@ func writePackages(t *testing.T, file string, byPath map[string]*types.Package) 
 		require.NoError(t, gcexportdata.Write(entry, token.NewFileSet(), byPath[path]))
 	}
 	require.NoError(t, archive.Close())
-	require.NoError(t, os.WriteFile(file, content.Bytes(), 0o644))
+	return content.Bytes()
 }
 
-func readPackages(t *testing.T, file string) map[string]*types.Package {
+func readPackages(t *testing.T, file string) packageSet {
 	t.Helper()
 	archive, err := zip.OpenReader(file)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, archive.Close()) }()
-	byPath := map[string]*types.Package{}
+	byPath := packageSet{}
 	for _, entry := range archive.File {
 		content, err := entry.Open()
 		require.NoError(t, err)
-		byPath[entry.Name], err = gcexportdata.Read(content, token.NewFileSet(), map[string]*types.Package{}, entry.Name)
+		byPath[entry.Name], err = gcexportdata.Read(content, token.NewFileSet(), packageSet{}, entry.Name)
 		require.NoError(t, err, entry.Name)
 		require.NoError(t, content.Close())
 	}

@@ -27,6 +27,7 @@ import (
 // steps after it. It needs the addresses of the stored cluster.
 func writeDirectories(t *testing.T, format string) {
 	t.Helper()
+	require.NoError(t, os.MkdirAll(filepath.Join("testdata", format), 0o755))
 	dir := t.TempDir()
 	store, err := replica.Open(replica.Config{Dir: filepath.Join(dir, "one"), ReserveBytes: -1})
 	require.NoError(t, err)

@@ -1,0 +1,39 @@
+package upgrade
+
+import (
+	"go/build"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// A new package cannot escape the API check unnoticed.
+func TestEveryImportablePackageIsListed(t *testing.T) {
+	supported, err := Supported(root)
+	require.NoError(t, err)
+	others, err := listed(root, "Implementation packages")
+	require.NoError(t, err)
+	patterns := slices.Concat(supported, others)
+	for _, pattern := range patterns {
+		require.DirExists(t, filepath.Join(root, strings.TrimSuffix(pattern, "...")), "%s lists it", packagesPage)
+	}
+	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(dir string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.IsDir() || dir == "." {
+			return err
+		}
+		name := entry.Name()
+		if name == "internal" || name == "testdata" || name[0] == '.' || slices.Contains(patterns, dir+"/...") {
+			return fs.SkipDir
+		}
+		p, _ := build.ImportDir(filepath.Join(root, dir), 0) // fails where there is no Go file
+		if len(p.GoFiles) > 0 && !p.IsCommand() && !slices.Contains(patterns, dir) {
+			t.Errorf("users can import %s: add it to a table in %s, or make it internal", dir, packagesPage)
+		}
+		return nil
+	}))
+}
