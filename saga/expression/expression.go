@@ -87,7 +87,7 @@ func (e *Expression) Eval(root any) (any, error) {
 // True evaluates a condition. As in Seata, what is no boolean is not true.
 func (e *Expression) True(root any) (bool, error) {
 	v, err := e.Eval(root)
-	return v == true, err
+	return Plain(v) == true, err
 }
 
 // compile makes the tree of an expression.
@@ -101,7 +101,7 @@ func compile(text string) (node, error) {
 }
 
 func run(tree node, root any, w *work) (any, error) {
-	root = Plain(root)
+	root = operand(root)
 	v, err := tree(&scope{root: root, this: root, work: w})
-	return Plain(v), err
+	return operand(v), err
 }

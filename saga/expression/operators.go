@@ -99,6 +99,9 @@ func truth(v any) bool {
 
 // equal compares numbers by value, whatever their types.
 func equal(a, b any) bool {
+	if arrivedAs(a, b) || arrivedAs(b, a) {
+		return true
+	}
 	a, b = Plain(a), Plain(b)
 	switch x := a.(type) {
 	case []any:

@@ -23,8 +23,9 @@ type scope struct {
 
 func constant(v any) node { return func(*scope) (any, error) { return v, nil } }
 
-// apply returns a node that computes f of the values of its arguments.
-func apply(f func(a []any) (any, error), arguments ...node) node {
+// apply returns a node that computes f, the operator or method called name, of the values of its arguments.
+func apply(name string, f func(a []any) (any, error), arguments ...node) node {
+	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
 		values := make([]any, len(arguments))
 		if err := s.evaluate(arguments, values); err != nil {
@@ -35,7 +36,8 @@ func apply(f func(a []any) (any, error), arguments ...node) node {
 }
 
 // lookUp is apply for an f that does not go through the list or map which is its first argument, and so is not charged for its size.
-func lookUp(f func(a []any) (any, error), arguments ...node) node {
+func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
+	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
 		in, err := arguments[0](s)
 		if err != nil {
@@ -68,8 +70,8 @@ func (s *scope) evaluate(arguments []node, values []any) error {
 		if err != nil {
 			return err
 		}
-		values[i] = Plain(v)
-		if err := s.work.spend(1 + size(values[i])); err != nil {
+		values[i] = operand(v)
+		if err := s.work.spend(1 + size(Plain(values[i]))); err != nil {
 			return err
 		}
 	}
@@ -210,7 +212,7 @@ func (p *parser) binary(level int) (node, error) {
 		var right node
 		right, err = p.binary(level + 1)
 		if op.compute != nil {
-			left = apply(op.compute, left, right)
+			left = apply(op.sign, op.compute, left, right)
 		} else {
 			left = junction(p.truth(left), p.truth(right), op.sign == "||")
 		}
@@ -250,7 +252,7 @@ func (p *parser) unary() (node, error) {
 		return choice(p.truth(x), constant(false), constant(true)), err
 	case p.accept("-"):
 		x, err := p.unary()
-		return apply(subtract, constant(int64(0)), x), err
+		return apply("-", subtract, constant(int64(0)), x), err
 	case p.accept("+"):
 		return p.unary()
 	}
@@ -292,7 +294,7 @@ func (p *parser) postfix(x node) (n node, more bool, err error) {
 // member reads a property, or the arguments of a method. A safe one of null is null.
 func (p *parser) member(x node, name string, safe bool) (node, error) {
 	if !p.accept("(") {
-		return lookUp(func(a []any) (any, error) {
+		return lookUp(name, func(a []any) (any, error) {
 			if safe && a[0] == nil {
 				return nil, nil
 			}
@@ -304,7 +306,7 @@ func (p *parser) member(x node, name string, safe bool) (node, error) {
 	if slices.Contains(lookups, name) {
 		call = lookUp
 	}
-	return call(func(a []any) (any, error) {
+	return call(name, func(a []any) (any, error) {
 		if safe && a[0] == nil {
 			return nil, nil
 		}
@@ -335,13 +337,13 @@ func (p *parser) index(x node) (node, error) {
 	key := p.peek()
 	if !p.groovy && key.kind == name && p.tokens[p.at+1].text == "]" && p.tokens[p.at+1].kind == sign {
 		p.at += 2
-		return lookUp(at, x, constant(key.text)), nil
+		return lookUp("[]", at, x, constant(key.text)), nil
 	}
 	k, err := p.expression()
 	if err == nil {
 		err = p.want("]")
 	}
-	return lookUp(at, x, k), err
+	return lookUp("[]", at, x, k), err
 }
 
 func (p *parser) selection(x node, form string) (node, error) {
@@ -450,7 +452,7 @@ func (p *parser) static() (node, error) {
 	if statics[full] == nil {
 		return nil, p.bad(method, "%s is not supported", full)
 	}
-	return apply(statics[full], arguments...), nil
+	return apply(full, statics[full], arguments...), nil
 }
 
 // collection reads {1,2}, {a:1} or {:} of an expression, [1,2], [a:1] or [:] of a script.

@@ -80,7 +80,7 @@ func execute(body []statement, variables map[string]any, w *work) (result any, r
 			return nil, true, &Thrown{Class: s.class, Message: message}
 		case "if":
 			branch := s.no
-			if truth(v) {
+			if truth(Plain(v)) {
 				branch = s.yes
 			}
 			if result, returned, err = execute(branch, variables, w); returned || err != nil {

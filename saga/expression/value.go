@@ -11,6 +11,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/fromtext"
 )
 
 // Plain turns a value into the ones that the log can hold: nil, bool, int64, float64,
@@ -22,6 +23,8 @@ func Plain(v any) any {
 		return v
 	case []any:
 		return v
+	case fromtext.Scalar:
+		return x.Value
 	case int:
 		return int64(x)
 	case json.Number:

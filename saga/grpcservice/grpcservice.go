@@ -29,6 +29,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
 )
@@ -105,17 +106,18 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	if m == nil || m.IsStreamingClient() || m.IsStreamingServer() {
 		return nil, wrong(fmt.Errorf("service %q has no unary method %q", r.Service, r.Method))
 	}
-	return i.callProto(ctx, connection, method, m, text)
+	return i.callProto(ctx, connection, method, m, text, withTexts(ctx, r.Input))
 }
 
 func wrong(err error) error {
 	return &saga.Exception{Class: "java.lang.IllegalArgumentException", Message: err.Error(), Cause: err}
 }
 
-func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text []byte) (any, error) {
+func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, method string, m protoreflect.MethodDescriptor, text, fallback []byte) (any, error) {
 	in, out := dynamicpb.NewMessage(m.Input()), dynamicpb.NewMessage(m.Output())
 	types := dynamicpb.NewTypes(i.files)
-	if err := (protojson.UnmarshalOptions{Resolver: types}).Unmarshal(text, in); err != nil {
+	options := protojson.UnmarshalOptions{Resolver: types}
+	if err := options.Unmarshal(text, in); err != nil && (fallback == nil || options.Unmarshal(fallback, in) != nil) {
 		return nil, wrong(fmt.Errorf("%s: the input is no %s: %w", method, m.Input().FullName(), err))
 	}
 	var reached peer.Peer
@@ -125,6 +127,9 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 	answer, err := (protojson.MarshalOptions{Resolver: types, EmitDefaultValues: true}).Marshal(out)
 	if err != nil {
 		return nil, fmt.Errorf("%s: the answer: %w", method, err)
+	}
+	if view, err := plain(method, answer); err == nil { // a copy, as withNumbers changes its argument
+		fromtext.FromContext(ctx).SetResult(view)
 	}
 	v, err := plain(method, answer)
 	return withNumbers(v, m.Output()), err

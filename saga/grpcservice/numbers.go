@@ -1,9 +1,12 @@
 package grpcservice
 
 import (
+	"context"
 	"encoding/json"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/qiao-tx/qiao/internal/fromtext"
 )
 
 // withNumbers makes numbers of the integers of 64 bits in a message. Protobuf's JSON form
@@ -58,4 +61,15 @@ func number(v any) any {
 		return json.Number(text)
 	}
 	return v
+}
+
+// withTexts returns the request with strings for the numbers that arrived as text, which may be meant for fields of
+// the type string. It returns nil if there are none.
+func withTexts(ctx context.Context, input []any) []byte {
+	_, view := fromtext.Split(fromtext.Join(input, fromtext.FromContext(ctx).Input))
+	if view == nil {
+		return nil
+	}
+	text, _ := json.Marshal(view.([]any)[0]) // Invoke has marshalled the same tree
+	return text
 }

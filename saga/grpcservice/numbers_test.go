@@ -15,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/grpcservice"
+	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 // orders is a service whose method answers with what it was asked.
@@ -47,8 +48,7 @@ func (octets) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// TestIntegersOf64Bits: they are numbers with every digit, wherever in a message.
-func TestIntegersOf64Bits(t *testing.T) {
+func echoingOrders(t *testing.T) *grpcservice.Invoker {
 	server := grpc.NewServer(grpc.ForceServerCodec(octets{}), grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
 		var message []byte
 		if err := s.RecvMsg(&message); err != nil {
@@ -69,6 +69,12 @@ func TestIntegersOf64Bits(t *testing.T) {
 		Connections: map[string]grpc.ClientConnInterface{"shop.v1.Orders": dial(t, l.Addr().String())},
 	})
 	require.NoError(t, err)
+	return i
+}
+
+// TestIntegersOf64Bits: they are numbers with every digit, wherever in a message.
+func TestIntegersOf64Bits(t *testing.T) {
+	i := echoingOrders(t)
 	const big = 1694991816469950466
 	inner := map[string]any{"id": json.Number(fmt.Sprint(big)), "many": []any{json.Number("18446744073709551615")}, "text": "12", "texts": []any{"7"},
 		"counts": map[string]any{"a": json.Number("-9223372036854775808")}, "perHaps": json.Number("9007199254740993")}
@@ -76,4 +82,21 @@ func TestIntegersOf64Bits(t *testing.T) {
 	got, err := i.Invoke(t.Context(), saga.Request{Service: "shop.v1.Orders", Method: "Echo", Input: []any{order}})
 	require.NoError(t, err)
 	require.Equal(t, order, got)
+}
+
+func TestIntegersOf64BitsAreAlsoText(t *testing.T) {
+	e, err := saga.Open(t.Context(), saga.Config{Store: sagalog.NewMemory(), Invokers: map[string]saga.Invoker{"grpc": echoingOrders(t)}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, e.Close(t.Context())) }()
+	const echo = `"Type": "ServiceTask", "ServiceType": "grpc", "ServiceName": "shop.v1.Orders", "ServiceMethod": "Echo"`
+	_, err = e.Define(t.Context(), []byte(`{"Name": "m", "StartState": "A", "States": {
+	  "A": {`+echo+`, "Input": [{"id": 7, "text": "7", "next": {"many": [8]}}], "Output": {"id": "$.id"}, "CompensateState": "U",
+	    "Status": {"id == '7' and id == 7 and next.many.contains('8') and next.getId() == '0' and text != 7": "SU"}},
+	  "U": {`+echo+`, "Input": [{"id": "$.[id]", "text": "$.[id]"}], "Output": {"text": "$.text"}}}}`))
+	require.NoError(t, err)
+	s, err := e.Start(t.Context(), "m", nil, saga.StartOptions{})
+	require.NoError(t, err)
+	s, err = e.Compensate(t.Context(), s.ID, nil)
+	require.NoError(t, err)
+	require.Equal(t, map[string]any{"id": int64(7), "text": "7"}, s.Variables)
 }

@@ -26,6 +26,7 @@ import (
 
 	"golang.org/x/text/encoding/htmlindex"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/internal/redial"
 	"github.com/qiao-tx/qiao/internal/textfile"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -114,6 +115,9 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 		return nil, &saga.Exception{Class: "java.io.IOException", Message: "read the answer: " + err.Error(), NoAnswer: true, Cause: err}
 	case int64(len(body)) > i.cfg.MaxBody:
 		return nil, fmt.Errorf("%s %s: an answer of more than %d bytes", request.Method, request.URL, i.cfg.MaxBody)
+	}
+	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/") {
+		fromtext.FromContext(ctx).SetResult(string(decode(response, body)))
 	}
 	return result(response, body)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
@@ -145,7 +146,12 @@ func (x *Execution) update(vars, values map[string]any) {
 }
 
 // Variables returns the variables as they are. The caller must not change them.
-func (x *Execution) Variables() map[string]any { return x.vars }
+func (x *Execution) Variables() map[string]any { return fromtext.Plain(x.vars) }
+
+// saveVariables puts the variables into the instance, for the log.
+func (x *Execution) saveVariables() {
+	x.Instance.EndParams, x.Instance.EndText = fromtext.Split(maps.Clone(x.vars))
+}
 
 // Machine returns the definition.
 func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
@@ -158,7 +164,7 @@ func (x *Execution) open(now time.Time) {
 // close hands the step out.
 func (x *Execution) close() Step {
 	if x.snapshot && !x.ended && !x.step.Batch.Empty() {
-		x.Instance.EndParams = maps.Clone(x.vars)
+		x.saveVariables()
 		x.step.Batch.Note = x.Instance
 	}
 	if b := &x.step.Batch; !b.Empty() && b.Insert == nil && b.Restart == nil && b.Note == nil && b.Finish == nil {
@@ -180,6 +186,7 @@ func (x *Execution) Begin(now time.Time) Step {
 		x.vars[VarBusinessKey] = i.BusinessKey
 		i.StartParams = maps.Clone(x.vars)
 	}
+	i.StartParams, i.StartText = fromtext.Split(i.StartParams)
 	x.step.Batch.Insert = i
 	x.enter(x.program.Machine.StartState)
 	return x.close()
@@ -305,7 +312,7 @@ func (x *Execution) fail(f *Failure, thrown bool) {
 func (x *Execution) finish() {
 	i := x.Instance
 	delete(x.vars, varCompensating)
-	i.EndParams = maps.Clone(x.vars)
+	x.saveVariables()
 	if i.Status == Succeeded {
 		i.Failure = nil
 	}

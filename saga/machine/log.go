@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
@@ -40,6 +41,8 @@ type Instance struct {
 	Status, Compensation Status
 	// Live is the column is_running.
 	Live bool
+	// StartText and EndText are to StartParams and EndParams what Row.OutputText is to Output.
+	StartText, EndText any
 }
 
 // Row is a row of seata_state_inst: one run of a state.
@@ -62,7 +65,13 @@ type Row struct {
 	Compensation Status
 	// Superseded: another row repeats this one, so its status counts no more.
 	Superseded bool
+	// OutputText is Output with strings for the values that arrived as text, or nil if none did. A store that does
+	// not keep it makes them ordinary numbers after a recovery.
+	OutputText any
 }
+
+// result returns the output as expressions see it.
+func (r *Row) result() any { return fromtext.Join(r.Output, r.OutputText) }
 
 // IsCompensation tells whether the row undoes another one.
 func (r *Row) IsCompensation() bool { return r.CompensatedFor != "" }

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
@@ -266,7 +267,7 @@ func (x *Execution) forAnotherItem(r *Row, n int) bool {
 		return false
 	}
 	item, _ := x.elementOf(r, x.loop.state, n)
-	return r.Type == statelang.SubStateMachine || !reflect.DeepEqual(item, x.loop.items[n])
+	return r.Type == statelang.SubStateMachine || !reflect.DeepEqual(fromtext.Plain(item), fromtext.Plain(x.loop.items[n]))
 }
 
 func (x *Execution) loopOutput(s *state, r *Row) map[string]any {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
@@ -33,7 +34,7 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 		}
 	}
 	if len(log.Instance.EndParams) > 0 {
-		x.vars, x.snapshot = withoutNull(log.Instance.EndParams), true
+		x.vars, x.snapshot = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText)), true
 		return x, nil
 	}
 	return x, x.replay()
@@ -41,7 +42,7 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 
 // replay computes the variables from the parameters and the outputs in the log.
 func (x *Execution) replay() error {
-	x.vars = withoutNull(x.Instance.StartParams)
+	x.vars = withoutNull(fromtext.Join(x.Instance.StartParams, x.Instance.StartText))
 	if x.Instance.BusinessKey != "" {
 		x.vars[VarBusinessKey] = x.Instance.BusinessKey
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
@@ -39,7 +40,7 @@ func (x *Execution) launch(t *task) *Failure {
 	if err != nil {
 		return fault(fmt.Sprintf("state %s: Input: %v", s.Name, err))
 	}
-	r.Input = input
+	r.Input = fromtext.Plain(input)
 	call := Call{State: s.State, Input: input, Mode: x.mode}
 	switch s.Type {
 	case statelang.ScriptTask:
@@ -197,7 +198,7 @@ func decided(standard bool, answers ...*bool) bool {
 }
 
 func (x *Execution) reuse(s *state, used, r *Row) *Row {
-	used.Status, used.Ended, used.Failure, used.Output = Running, time.Time{}, nil, nil
+	used.Status, used.Ended, used.Failure, used.Output, used.OutputText = Running, time.Time{}, nil, nil, nil
 	used.Input, used.BusinessKey, used.Superseded = r.Input, r.BusinessKey, false
 	if used.CompensatedFor != "" {
 		x.row(used.CompensatedFor).Compensation = Running
@@ -264,7 +265,7 @@ func (x *Execution) take(t *task, result Result) *Failure {
 	r := t.row
 	r.Failure = result.Failure
 	if result.Output != nil {
-		r.Output = result.Output
+		r.Output, r.OutputText = fromtext.Split(result.Output)
 	}
 	if result.Status != "" {
 		r.Status = result.Status
@@ -339,7 +340,7 @@ func (x *Execution) assign(t *task) *Failure {
 func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
 	var result any
 	if r != nil {
-		result = r.Output
+		result = r.result()
 	}
 	values := make(map[string]any, len(s.output))
 	for _, o := range s.output {
@@ -368,5 +369,5 @@ func (r rule) holds(row *Row) (bool, error) {
 	if r.when.Kind == expression.Exception {
 		return row.Failure != nil && row.Failure.Matches(r.when.Argument), nil
 	}
-	return r.when.True(row.Output)
+	return r.when.True(row.result())
 }

@@ -77,7 +77,7 @@ func (x *Execution) beginUndo(trigger string) {
 // goes on after that.
 func (x *Execution) noteCompensation() {
 	x.vars[varCompensating] = x.undo.trigger
-	x.Instance.EndParams = maps.Clone(x.vars)
+	x.saveVariables()
 	x.step.Batch.Note = x.Instance
 	x.snapshot = true
 }

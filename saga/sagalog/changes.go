@@ -99,7 +99,8 @@ func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
 	}
 	if i := b.Insert; i != nil {
 		l.add(insertInstance, nil, i.ID, i.MachineID, i.Tenant, null(i.ParentID), s.stamp(i.Started), null(i.BusinessKey),
-			l.params(i.StartParams), true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
+			l.withMarks("state_machine_inst.start_params", l.params(i.StartParams), i.StartParams, i.StartText),
+			true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
 		if i.ParentID == "" && b.Finish == nil {
 			l.add(insertOwner, nil, i.ID, s.cfg.Node)
 		}
@@ -152,6 +153,16 @@ func (l *changeList) params(m map[string]any) any {
 	return l.encode(m)
 }
 
+// withMarks is markTexts, unless the marks would make a value too long for its column.
+func (l *changeList) withMarks(column string, encoded, v, view any) any {
+	text, _ := encoded.(string)
+	text = l.s.markTexts(text, v, view)
+	if over, _ := l.s.room.columns[l.s.cfg.TablePrefix+column].over(text); over > 0 {
+		return encoded
+	}
+	return null(text)
+}
+
 func (l *changeList) rows(b *machine.Batch) {
 	s := l.s
 	table := s.cfg.TablePrefix + "state_inst."
@@ -166,7 +177,8 @@ func (l *changeList) rows(b *machine.Batch) {
 	}
 	for _, r := range b.Done {
 		l.add(updateRow, fmt.Errorf("state row %s: %w", r.ID, ErrNotFound), s.stamp(r.Ended), s.failure(r.Failure),
-			string(r.Status), l.encode(r.Output), s.stamp(r.Ended), r.ID, r.InstanceID)
+			string(r.Status), l.withMarks("state_inst.output_params", l.encode(r.Output), r.Output, r.OutputText),
+			s.stamp(r.Ended), r.ID, r.InstanceID)
 	}
 }
 
@@ -194,6 +206,7 @@ const (
 
 func (l *changeList) ends(i *machine.Instance) any {
 	text, _ := l.params(i.EndParams).(string)
+	text = l.s.markTexts(text, i.EndParams, i.EndText)
 	over, _ := l.s.room.columns[l.s.cfg.TablePrefix+"state_machine_inst.end_params"].over(text)
 	if over == 0 && len(text) <= l.s.room.packet/2 {
 		return null(text)

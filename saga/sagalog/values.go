@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
@@ -57,8 +58,8 @@ func withClasses(v any) any {
 			list[i] = withClasses(item)
 		}
 		return []any{"java.util.ArrayList", list}
-	case int64:
-		if v != int64(int32(v)) {
+	case int64, fromtext.Scalar:
+		if n, _ := fromtext.Plain(v).(int64); n != int64(int32(n)) {
 			return []any{"java.lang.Long", v}
 		}
 	}

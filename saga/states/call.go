@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -27,7 +29,7 @@ func (t *tasks) stopsFor(err error) bool { return t.x.Machine().Persist && drive
 // call makes a call and returns its result.
 func (t *tasks) call(ctx context.Context, c machine.Call) ended {
 	result := machine.Result{Row: c.Row}
-	var output any
+	var output, view any
 	var err error
 	switch c.Kind {
 	case machine.CallMachine:
@@ -36,12 +38,14 @@ func (t *tasks) call(ctx context.Context, c machine.Call) ended {
 		return t.undoChild(ctx, c)
 	case machine.CallScript:
 		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) { output, err = t.script(ctx, c); return err })
+		output, view = fromtext.Split(output)
 	default:
-		output, err = t.service(ctx, c)
+		output, view, err = t.service(ctx, c)
 	}
 	if err == nil {
 		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
-			result.Output, err = t.loggable(output)
+			output, err = t.loggable(output)
+			result.Output = fromtext.Join(output, view)
 			return err
 		})
 	}
@@ -73,17 +77,17 @@ func (t *tasks) loggable(output any) (any, error) {
 	return v, nil
 }
 
-// service calls a service, again after the errors that the state's Retry names.
-func (t *tasks) service(ctx context.Context, c machine.Call) (any, error) {
+// service calls a service, again after the errors that the state's Retry names. view is the result's text view.
+func (t *tasks) service(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
 	r := driver.Request{Service: s.ServiceName, Method: s.ServiceMethod, Type: s.ServiceType, ParameterTypes: s.ParameterTypes, Input: c.Input,
 		Call: driver.CallOf(t.x.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != "")}
 	var attempts machine.Attempts
 	reached := false
 	for ; ; r.Call.Attempt++ {
-		output, err := t.attempt(ctx, r)
+		output, view, err = t.attempt(ctx, r)
 		if err == nil {
-			return output, nil
+			return output, view, nil
 		}
 		f := *t.FailureOf(err)
 		reached = reached || f.Network != machine.NotSent || t.Invokers[r.Type] == nil && !driver.SaysNotSent(err)
@@ -92,20 +96,25 @@ func (t *tasks) service(ctx context.Context, c machine.Call) (any, error) {
 		}
 		wait, again := attempts.Next(s.Retry, &f)
 		if !again || !driver.Sleep(ctx, wait) {
-			return nil, &f
+			return nil, nil, &f
 		}
 	}
 }
 
 func codeOf(state string) string { return "the code of state " + state }
 
-func (t *tasks) attempt(ctx context.Context, r driver.Request) (output any, err error) {
-	r.Input, _ = cloned(r.Input).([]any)
+func (t *tasks) attempt(ctx context.Context, r driver.Request) (output, view any, err error) {
+	var answered atomic.Pointer[any] // a service may use its context in several goroutines
+	texts := fromtext.Call{SetResult: func(view any) { answered.Store(&view) }}
+	r.Input, texts.Input = fromtext.Split(cloned(r.Input).([]any))
 	err = t.Guard(ctx, r.Call, codeOf(r.Call.State), func(ctx context.Context) (err error) {
-		output, err = t.invoke(ctx, r)
+		output, err = t.invoke(fromtext.NewContext(ctx, texts), r)
 		return err
 	})
-	return output, err
+	if v := answered.Load(); v != nil {
+		view = *v
+	}
+	return output, view, err
 }
 
 // cloned copies an argument. Code of the application may change what it gets, and neither the saga's variables nor another attempt are
@@ -153,7 +162,7 @@ func (t *tasks) script(ctx context.Context, c machine.Call) (any, error) {
 	if run := t.Scripts[c.State.ScriptType]; run != nil {
 		ctx, cancel := context.WithTimeout(ctx, t.InvokeTimeout)
 		defer cancel()
-		return run(ctx, c.State.ScriptContent, variables)
+		return run(ctx, c.State.ScriptContent, fromtext.Plain(variables))
 	}
 	if c.State.ScriptType != machine.Groovy {
 		return nil, fmt.Errorf("no runner for scripts of the type %q; add it to Config.Scripts", c.State.ScriptType)
@@ -200,7 +209,7 @@ func (t *tasks) runChild(ctx context.Context, c machine.Call) ended {
 		status = machine.Failed
 	}
 	output := map[string]any{}
-	maps.Copy(output, i.EndParams)
+	maps.Copy(output, fromtext.Join(i.EndParams, i.EndText))
 	delete(output, machine.VarElements)
 	output[machine.VarSubStatus] = string(status)
 	delete(output, machine.VarSubChanged)
@@ -310,7 +319,7 @@ func (t *tasks) undoChild(ctx context.Context, c machine.Call) ended {
 		result.Failure = t.FailureOf(err)
 		return result
 	}
-	result.Status, result.Output = x.Instance.Compensation, mapOrNil(x.Instance.EndParams)
+	result.Status, result.Output = x.Instance.Compensation, fromtext.Join(mapOrNil(x.Instance.EndParams), x.Instance.EndText)
 	return result
 }
 
