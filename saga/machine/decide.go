@@ -83,7 +83,7 @@ func (x *Execution) decideCompensation() {
 	open := x.undo != nil && len(x.undo.stack) > 0
 	touched, failed := false, false
 	for _, r := range x.Rows {
-		if !r.IsCompensation() || x.superseded(r) {
+		if !r.IsCompensation() || x.lastCompensationOf(r.CompensatedFor) != r {
 			continue
 		}
 		touched = touched || r.Status == Unknown || r.Status == Succeeded
@@ -97,16 +97,6 @@ func (x *Execution) decideCompensation() {
 	default:
 		i.Compensation = Succeeded
 	}
-}
-
-// superseded tells whether a later row compensates the same run.
-func (x *Execution) superseded(r *Row) bool {
-	for i := len(x.Rows) - 1; i >= 0; i-- {
-		if x.Rows[i].CompensatedFor == r.CompensatedFor {
-			return x.Rows[i] != r
-		}
-	}
-	return false
 }
 
 // decideForward gives a running instance its status and tells whether it did.

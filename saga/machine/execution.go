@@ -69,6 +69,7 @@ type Execution struct {
 	// Rows are all runs of states, in the order of their start.
 	Rows []*Row
 
+	index    *rowIndex
 	program  *Program
 	settings Settings
 	mode     Mode
@@ -91,7 +92,10 @@ type Execution struct {
 	// retried is the row that the next run of a state repeats.
 	retried map[string]*Row
 	// snapshot: the rows alone no longer give the variables back.
-	snapshot     bool
+	snapshot bool
+	// saved are the variables of the last snapshot. deferred is set if this step needs no new one.
+	saved        map[string]any
+	deferred     bool
 	cameFromFail bool
 	// wentOn: a state has begun since the instance last ended.
 	wentOn bool
@@ -148,22 +152,17 @@ func (x *Execution) update(vars, values map[string]any) {
 // Variables returns the variables as they are. The caller must not change them.
 func (x *Execution) Variables() map[string]any { return fromtext.Plain(x.vars) }
 
-// saveVariables puts the variables into the instance, for the log.
-func (x *Execution) saveVariables() {
-	x.Instance.EndParams, x.Instance.EndText = fromtext.Split(maps.Clone(x.vars))
-}
-
 // Machine returns the definition.
 func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 
 // open begins a step at the time now.
 func (x *Execution) open(now time.Time) {
-	x.now, x.step, x.passed = now.UTC().Truncate(time.Millisecond), Step{}, 0
+	x.now, x.step, x.passed, x.deferred = now.UTC().Truncate(time.Millisecond), Step{}, 0, false
 }
 
 // close hands the step out.
 func (x *Execution) close() Step {
-	if x.snapshot && !x.ended && !x.step.Batch.Empty() {
+	if x.snapshot && !x.deferred && !x.ended && !x.step.Batch.Empty() {
 		x.saveVariables()
 		x.step.Batch.Note = x.Instance
 	}
@@ -331,20 +330,10 @@ func (x *Execution) start(r *Row) {
 	x.Rows = append(x.Rows, r)
 }
 
-// row finds a row by its id.
-func (x *Execution) row(id string) *Row {
-	for _, r := range x.Rows {
-		if r.ID == id {
-			return r
-		}
-	}
-	return nil
-}
-
 // Origin returns the first of the rows that r repeats.
 func (x *Execution) Origin(r *Row) *Row {
 	for r.RetriedFor != "" && r.RetriedFor != r.ID {
-		before := x.row(r.RetriedFor)
+		before := x.Row(r.RetriedFor)
 		if before == nil {
 			break
 		}
@@ -357,10 +346,10 @@ func (x *Execution) Origin(r *Row) *Row {
 // and is done anew is another one.
 func (x *Execution) called(r *Row) *Row {
 	if r.CompensatedFor != "" {
-		r = x.row(r.CompensatedFor)
+		r = x.Row(r.CompensatedFor)
 	}
 	for r.RetriedFor != "" && r.RetriedFor != r.ID {
-		before := x.row(r.RetriedFor)
+		before := x.Row(r.RetriedFor)
 		if before == nil || before.Compensation == Succeeded {
 			break
 		}
@@ -390,7 +379,7 @@ func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
 	x.step = step
 	x.step.Batch.Begun = nil
 	x.Rows = slices.DeleteFunc(x.Rows, func(r *Row) bool { return r.ID == "" || slices.Contains(step.Batch.Begun, r) })
-	x.last = nil
+	x.last, x.index = nil, nil
 	begins := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
 	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool { return !slices.Contains(x.Rows, r) || !t.async && begins(r) })
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })

@@ -65,7 +65,6 @@ func (x *Execution) reloadLoop(l *loop) {
 		if n < 0 || n >= len(l.items) || r.Superseded {
 			continue
 		}
-		l.queue = slices.DeleteFunc(l.queue, func(i int) bool { return i == n })
 		switch {
 		case r.Finished() && r.Status == Succeeded:
 			l.completed++
@@ -79,6 +78,7 @@ func (x *Execution) reloadLoop(l *loop) {
 			l.runs[n] = &iteration{row: r}
 		}
 	}
+	l.queue = slices.DeleteFunc(l.queue, func(n int) bool { return l.runs[n] != nil })
 }
 
 // visit returns the rows that a state's last visit has left, in the order of their

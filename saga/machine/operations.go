@@ -153,7 +153,7 @@ func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 	}
 	x.restart(now, Compensating, nil)
 	x.decideByHand(undone)
-	x.row(undone.CompensatedFor).Compensation = Succeeded
+	x.Row(undone.CompensatedFor).Compensation = Succeeded
 	x.Instance.Compensation = Running
 	x.compensate(nameOfSomeone)
 	return x.close(), nil
@@ -162,7 +162,7 @@ func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 // failedUndo is the last compensation of a run, if that has failed.
 func (x *Execution) failedUndo(id string) *Row {
 	for _, r := range slices.Backward(x.Rows) {
-		if undone := x.row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id { // nil: its state is not logged
+		if undone := x.Row(r.CompensatedFor); r.IsCompensation() && undone != nil && x.Origin(undone).ID == id { // nil: its state is not logged
 			if r.Finished() && r.Status != Succeeded {
 				return r
 			}

@@ -21,20 +21,17 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	x := newExecution(p, s, log.Instance)
 	x.Rows = log.Rows
 	slices.SortStableFunc(x.Rows, func(a, b *Row) int { return a.Started.Compare(b.Started) })
-	byID := make(map[string]*Row, len(x.Rows))
 	for _, r := range x.Rows {
-		byID[r.ID] = r
-	}
-	for _, r := range x.Rows {
-		if before := byID[r.RetriedFor]; before != nil && before != r {
+		if before := x.Row(r.RetriedFor); before != nil && before != r {
 			before.Superseded = true
 		}
-		if undone := byID[r.CompensatedFor]; undone != nil {
+		if undone := x.Row(r.CompensatedFor); undone != nil {
 			undone.Compensation = r.Status
 		}
 	}
 	if len(log.Instance.EndParams) > 0 {
 		x.vars, x.snapshot = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText)), true
+		x.catchUp()
 		return x, nil
 	}
 	return x, x.replay()

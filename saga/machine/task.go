@@ -49,7 +49,7 @@ func (x *Execution) launch(t *task) *Failure {
 	case statelang.CompensateSubMachine:
 		call.Kind = CallUndoMachine
 		r = x.record(t, r)
-		call.Origin = x.Origin(x.row(r.CompensatedFor))
+		call.Origin = x.Origin(x.Row(r.CompensatedFor))
 	case statelang.SubStateMachine:
 		call.Kind = CallMachine
 		r = x.record(t, r)
@@ -103,11 +103,7 @@ func (x *Execution) relate(t *task, r *Row) {
 	switch {
 	case x.undo != nil && x.undo.current != nil && t.state.ForCompensation:
 		r.CompensatedFor = x.undo.current.ID
-		for _, other := range x.Rows {
-			if other.CompensatedFor == r.CompensatedFor {
-				before = other
-			}
-		}
+		before = x.lastCompensationOf(r.CompensatedFor)
 	case t.element >= 0:
 		r.Name += loopMark + strconv.Itoa(t.element)
 		if before = x.lastNamed(r.Name); before != nil && x.forAnotherItem(before, t.element) {
@@ -140,23 +136,21 @@ func (x *Execution) record(t *task, r *Row) *Row {
 	}
 	switch {
 	case r.RetriedFor != "":
-		before := x.row(r.RetriedFor)
+		before := x.Row(r.RetriedFor)
 		before.Superseded = true
 		n := 1
 		for before.RetriedFor != "" {
 			n = max(n, suffix(before.ID, ".")) + 1
-			before = x.row(before.RetriedFor)
+			before = x.Row(before.RetriedFor)
 		}
 		r.ID = before.ID + "." + strconv.Itoa(n)
 	case r.CompensatedFor != "":
 		n := 1
-		for _, other := range x.Rows {
-			if other.CompensatedFor == r.CompensatedFor {
-				n = max(n, suffix(other.ID, "-")) + 1
-			}
+		for _, other := range x.compensationsOf(r.CompensatedFor) {
+			n = max(n, suffix(other.ID, "-")) + 1
 		}
 		r.ID = r.CompensatedFor + "-" + strconv.Itoa(n)
-		x.row(r.CompensatedFor).Compensation = Running
+		x.Row(r.CompensatedFor).Compensation = Running
 	}
 	x.start(r)
 	if x.persisted(t.state) {
@@ -175,13 +169,11 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 	switch {
 	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil: // the rows of a loop's visit follow each other, so that a crash finds them
 		return nil
-	case r.RetriedFor != "" && x.row(r.RetriedFor).Compensation != Succeeded && decided(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
-		return x.row(r.RetriedFor)
+	case r.RetriedFor != "" && x.Row(r.RetriedFor).Compensation != Succeeded && decided(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
+		return x.Row(r.RetriedFor)
 	case r.CompensatedFor != "" && decided(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate):
-		for _, other := range x.Rows {
-			if other.CompensatedFor == r.CompensatedFor {
-				return other
-			}
+		if all := x.compensationsOf(r.CompensatedFor); len(all) > 0 {
+			return all[0]
 		}
 	}
 	return nil
@@ -201,21 +193,12 @@ func (x *Execution) reuse(s *state, used, r *Row) *Row {
 	used.Status, used.Ended, used.Failure, used.Output, used.OutputText = Running, time.Time{}, nil, nil, nil
 	used.Input, used.BusinessKey, used.Superseded = r.Input, r.BusinessKey, false
 	if used.CompensatedFor != "" {
-		x.row(used.CompensatedFor).Compensation = Running
+		x.Row(used.CompensatedFor).Compensation = Running
 	}
 	if x.persisted(s) {
 		x.step.Batch.Again = append(x.step.Batch.Again, used)
 	}
 	return used
-}
-
-func (x *Execution) lastNamed(name string) *Row {
-	for i := len(x.Rows) - 1; i >= 0; i-- {
-		if x.Rows[i].Name == name && !x.Rows[i].IsCompensation() {
-			return x.Rows[i]
-		}
-	}
-	return nil
 }
 
 // goOn leaves an asynchronous service to itself and runs what comes after.
@@ -239,7 +222,9 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 	if t.async {
 		x.asyncReturned(t, result)
 	} else {
+		before := x.loop
 		x.returned(t, result)
+		x.deferred = x.snapshotCanWait(t.row, before)
 	}
 	return x.close()
 }
@@ -313,7 +298,7 @@ func (x *Execution) done(t *task) {
 		r.Ended = r.Started
 	}
 	if r.CompensatedFor != "" {
-		x.row(r.CompensatedFor).Compensation = r.Status
+		x.Row(r.CompensatedFor).Compensation = r.Status
 	}
 	if x.persisted(t.state) {
 		x.step.Batch.Done = append(x.step.Batch.Done, r)
@@ -344,7 +329,7 @@ func (x *Execution) outputs(s *state, r *Row) (map[string]any, error) {
 	}
 	values := make(map[string]any, len(s.output))
 	for _, o := range s.output {
-		v, err := evaluate(o.value, result, func(string) string { return "" })
+		v, err := evaluate(o.value, result, noSequence)
 		if err == nil && x.settings.FiniteOnly && x.program.Machine.Persist && !expression.Finite(v) {
 			err = errors.New("the log cannot store an infinite number; test the divisor first")
 		}

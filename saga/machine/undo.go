@@ -103,7 +103,7 @@ func (x *Execution) undoNext(done *Row) {
 }
 
 func (x *Execution) undoRow(r *Row) {
-	name, element := r.State()
+	name, _ := r.State()
 	s := x.program.states[name]
 	undo := x.program.states[s.CompensateState]
 	if undo == nil { // what cannot be undone is not
@@ -111,15 +111,16 @@ func (x *Execution) undoRow(r *Row) {
 		x.end()
 		return
 	}
-	if f := x.launch(&task{state: undo, vars: x.varsOf(r, s, element), element: -1}); f != nil {
+	if f := x.launch(&task{state: undo, vars: x.varsOf(r, x.vars), element: -1}); f != nil {
 		x.fail(f, true)
 	}
 }
 
 // varsOf returns the variables for the compensation of a run. If its state has run several times, they have the outputs of that run, not
 // those of the last. The outputs of a loop's elements are never among the saga's variables, so there are none of another run to remove.
-func (x *Execution) varsOf(r *Row, s *state, element int) map[string]any {
-	vars := maps.Clone(x.vars)
+func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
+	name, element := r.State()
+	s, vars := x.program.states[name], maps.Clone(ofSaga)
 	otherOutput := func(o *Row) bool {
 		return o != r && o.Name == r.Name && o.Output != nil && !o.Superseded && !o.IsCompensation()
 	}

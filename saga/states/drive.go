@@ -91,13 +91,10 @@ func (t *tasks) write(ctx context.Context, step *machine.Step) error {
 
 // branch returns the row that has the branch of r, or of the row that r undoes.
 func (t *tasks) branch(r *machine.Row) *machine.Row {
-	origin := r
-	for _, other := range t.x.Rows {
-		if r.CompensatedFor != "" && other.ID == r.CompensatedFor {
-			origin = other
-		}
+	if undone := t.x.Row(r.CompensatedFor); undone != nil && r.IsCompensation() {
+		r = undone
 	}
-	return t.x.Origin(origin)
+	return t.x.Origin(r)
 }
 
 // identify gives the new rows their ids. Without them the instance ends.

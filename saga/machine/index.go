@@ -1,0 +1,58 @@
+package machine
+
+// rowIndex finds rows without a scan, so that a step costs the same however many came before it.
+type rowIndex struct {
+	byID map[string]*Row
+	// lastByName has the last run of each name that is no compensation.
+	lastByName map[string]*Row
+	// compensations are in the order of their start, by the id of the run that they undo.
+	compensations map[string][]*Row
+	// identified counts the rows in byID, and seen those in the other maps: a new row gets its id after its step.
+	identified, seen int
+}
+
+// indexed returns the index, brought up to date with Rows.
+func (x *Execution) indexed() *rowIndex {
+	if x.index == nil {
+		x.index = &rowIndex{byID: map[string]*Row{}, lastByName: map[string]*Row{}, compensations: map[string][]*Row{}}
+	}
+	i := x.index
+	for ; i.identified < len(x.Rows) && x.Rows[i.identified].ID != ""; i.identified++ {
+		i.byID[x.Rows[i.identified].ID] = x.Rows[i.identified]
+	}
+	for _, r := range x.Rows[i.seen:] {
+		if r.IsCompensation() {
+			i.compensations[r.CompensatedFor] = append(i.compensations[r.CompensatedFor], r)
+		} else {
+			i.lastByName[r.Name] = r
+		}
+	}
+	i.seen = len(x.Rows)
+	return i
+}
+
+// Row returns the row with an id, or nil.
+func (x *Execution) Row(id string) *Row {
+	i := x.indexed()
+	if r := i.byID[id]; r != nil {
+		return r
+	}
+	for _, r := range x.Rows[i.identified:] {
+		if r.ID == id {
+			return r
+		}
+	}
+	return nil
+}
+
+func (x *Execution) lastNamed(name string) *Row { return x.indexed().lastByName[name] }
+
+func (x *Execution) compensationsOf(id string) []*Row { return x.indexed().compensations[id] }
+
+// lastCompensationOf returns the last row that undoes a run, or nil.
+func (x *Execution) lastCompensationOf(id string) *Row {
+	if all := x.compensationsOf(id); len(all) > 0 {
+		return all[len(all)-1]
+	}
+	return nil
+}
