@@ -109,5 +109,5 @@ func testTextSurvives(t *testing.T, store sagalog.Store) {
 	log, err := store.Load(t.Context(), run.ID)
 	require.NoError(t, err)
 	assert.Equal(t, int64(5e9), log.Instance.EndParams["v"])
-	assert.Equal(t, []any{int64(5e9), 2.0, nil, "a\t\"1\t"}, log.Rows[1].Output.(map[string]any)["list"])
+	assert.Equal(t, []any{int64(5e9), 2.0, nil, "a\t\"1\t"}, log.Rows[2].Output.(map[string]any)["list"])
 }

@@ -185,7 +185,7 @@ func (s *SQL) loadRest(ctx context.Context, byID map[string]*machine.Log, ids []
 	for id, text := range texts {
 		r := &record{columns: map[string]any{"end_params": text}}
 		i := byID[strings.TrimSuffix(id, restSuffix)].Instance
-		i.EndParams = r.params("end_params")
+		i.EndParams, i.EndText = r.params("end_params"), r.textView("end_params")
 		if r.err != nil && !partly {
 			return fmt.Errorf("instance %s: %w", i.ID, r.err)
 		}
@@ -304,6 +304,7 @@ func (r *record) instance() *machine.Instance {
 		BusinessKey: r.text("business_key"), Started: r.time("gmt_started"), Ended: r.time("gmt_end"), Updated: r.time("gmt_updated"),
 		StartParams: r.params("start_params"), EndParams: r.params("end_params"), Failure: javaerror.Decode(r.bytes("excep")),
 		Status: machine.Status(r.text("status")), Compensation: machine.Status(r.text("compensation_status")), Live: r.flag("is_running"),
+		StartText: r.textView("start_params"), EndText: r.textView("end_params"),
 	}
 }
 
@@ -313,7 +314,7 @@ func (r *record) row() *machine.Row {
 		ServiceName: r.text("service_name"), ServiceMethod: r.text("service_method"), ServiceType: r.text("service_type"),
 		BusinessKey: r.text("business_key"), CompensatedFor: r.text("state_id_compensated_for"), RetriedFor: r.text("state_id_retried_for"),
 		ForUpdate: r.flag("is_for_update"), Started: r.time("gmt_started"), Ended: r.time("gmt_end"),
-		Input: r.value("input_params"), Output: r.value("output_params"),
+		Input: r.value("input_params"), Output: r.value("output_params"), OutputText: r.textView("output_params"),
 		Status: machine.Status(r.text("status")), Failure: javaerror.Decode(r.bytes("excep")),
 	}
 	if row.Status == machine.Running { // Java's table for PostgreSQL fills the column from the start
