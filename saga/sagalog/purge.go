@@ -5,46 +5,80 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// purgeChunk is how many instances one transaction deletes, those inside them not counted.
-const purgeChunk = 200
+// purgeChunk is how many instances one transaction deletes, those inside them not counted, and how many keys one
+// statement lists. From 200 keys on, MySQL plans by averages, for which all NULLs of parent_id are one frequent value.
+const purgeChunk = 150
+
+// purgePage is how many instances one statement looks at.
+const purgePage = 10 * purgeChunk
 
 // Purge deletes the instances that ended before a time, with all that the log has of them,
 // and returns how many there were. Instances inside others go with these. What an operator
 // may still have to put right stays: an instance that has failed half-way and is not undone.
+// It also deletes the nodes that own nothing and have been gone since that time, and for a day at least.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
-	old := ` AND parent_id IS NULL AND is_running = ` + s.no() + ` AND gmt_end < ?
-		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?))`
-	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
-	for last := ""; ; {
-		ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q(fmt.Sprintf("SELECT id FROM {p}state_machine_inst WHERE id > ?%s ORDER BY id LIMIT %d", old, purgeChunk)),
-			slices.Concat([]any{last}, args)...))
-		if err == nil && len(ids) == 0 {
-			return deleted, nil
-		}
-		n := 0
-		if err == nil {
-			last = ids[len(ids)-1]
-			err = s.inTx(ctx, func(c *sql.Conn) error {
-				// Somebody may have continued one. Only these rows are locked.
-				in, some := list(ids)
-				ids, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id IN "+in+old+s.lock()), append(some, args...)...))
-				n = len(ids)
-				for err == nil && len(ids) > 0 {
-					ids, err = s.deleteInstances(ctx, c, ids)
-				}
-				return err
-			})
-		}
-		if err != nil {
-			return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
-		}
-		deleted += n
+	if deleted, err = s.purgeInstances(ctx, before); err != nil {
+		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
 	}
+	if err := s.purgeNodes(ctx, before); err != nil && !isDenied(err) { // nothing else needs DELETE on that table
+		return deleted, fmt.Errorf("saga log: delete old nodes: %w", err)
+	}
+	return deleted, nil
+}
+
+func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
+	// As a CASE, the condition tempts no database to read by another index than the primary key.
+	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.no() + ` AND gmt_end < ?
+		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
+	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
+	page := fmt.Sprintf("SELECT id, %s AS is_old FROM {p}state_machine_inst WHERE id > ? ORDER BY id LIMIT %d", old, purgePage)
+	for last, more := "", true; more; {
+		var ids []string
+		more = false
+		err := s.each(ctx, page, append(args, last), func(r *record) error {
+			if last, more = r.text("id"), true; r.flag("is_old") {
+				ids = append(ids, last)
+			}
+			return nil
+		})
+		if err != nil {
+			return deleted, err
+		}
+		for some := range slices.Chunk(ids, purgeChunk) {
+			n, err := s.deleteIf(ctx, some, old+" = 1", args)
+			if err != nil {
+				return deleted, err
+			}
+			deleted += n
+		}
+	}
+	return deleted, nil
+}
+
+// deleteIf deletes the instances that still meet a condition once they are locked: somebody may have continued one.
+func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args []any) (deleted int, err error) {
+	err = s.inTx(ctx, func(c *sql.Conn) error {
+		if s.dialect == postgresql { // without fresh statistics it expects a list of keys to match most rows
+			if _, err := c.ExecContext(ctx, "SET LOCAL enable_seqscan = off"); err != nil {
+				return err
+			}
+		}
+		in, keys := list(ids)
+		ids, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id IN "+in+" AND "+condition+s.lock()),
+			append(keys, args...)...))
+		deleted = len(ids)
+		for err == nil && len(ids) > 0 {
+			ids, err = s.deleteInstances(ctx, c, ids)
+		}
+		return err
+	})
+	return deleted, err
 }
 
 // no is false as the column is_running has it.
@@ -59,12 +93,7 @@ func (s *SQL) no() string {
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
 	n := min(len(ids), purgeChunk)
 	in, args := list(ids[:n])
-	parents := "machine_inst_id || ':' || id"
-	if s.dialect == mysql {
-		parents = "CONCAT(machine_inst_id, ':', id)"
-	}
-	inside, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IN (SELECT "+parents+
-		" FROM {p}state_inst WHERE machine_inst_id IN "+in+")"), args...))
+	inside, err := s.instancesInside(ctx, c, ids[:n])
 	if err != nil {
 		return nil, err
 	}
@@ -84,4 +113,67 @@ func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (r
 		}
 	}
 	return append(inside, ids[n:]...), nil
+}
+
+// instancesInside returns the instances that the runs of some others have started. It lists their keys itself, since
+// a database may answer a join on a computed key with a scan.
+func (s *SQL) instancesInside(ctx context.Context, c *sql.Conn, ids []string) (inside []string, err error) {
+	key := "machine_inst_id || ':' || id"
+	if s.dialect == mysql {
+		key = "CONCAT(machine_inst_id, ':', id)"
+	}
+	in, args := list(ids)
+	parents, err := texts(c.QueryContext(ctx, s.q("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
+	if err != nil {
+		return nil, err
+	}
+	for some := range slices.Chunk(parents, purgeChunk) {
+		in, args := list(some)
+		found, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
+		if err != nil {
+			return nil, err
+		}
+		inside = append(inside, found...)
+	}
+	return inside, nil
+}
+
+// nodeGrace is how long a silent node keeps its row at least. It may only be cut off, and processes of earlier releases
+// cannot come back without the row.
+const nodeGrace = 24 * time.Hour
+
+// purgeNodes deletes the nodes that own nothing and have been silent since a time.
+func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
+	const idle = " AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = qiao_saga_node.node)"
+	// The epoch of a node that was taken over is the time of that. Where it is a mere count, the time begins now.
+	const counts = 1 << 32
+	now := time.Now()
+	limit := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())
+	var nodes []*record
+	err := s.each(ctx, "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)"+idle,
+		[]any{limit, takenOver, limit}, func(r *record) error { nodes = append(nodes, r); return nil })
+	if err != nil {
+		return err
+	}
+	for _, r := range nodes { // one by one, so as to lock no row of a live node
+		epoch, _ := strconv.ParseInt(r.text("epoch"), 10, 64)
+		until, _ := strconv.ParseInt(r.text("alive_until"), 10, 64)
+		statement, args := "DELETE FROM qiao_saga_node", []any{}
+		if until == takenOver && epoch < counts {
+			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
+		}
+		err := s.inTx(ctx, func(c *sql.Conn) error {
+			// Whoever gives the node an instance holds this lock, so the next statement sees all that it owns.
+			_, err := texts(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.lock()), r.text("node")))
+			if err == nil {
+				_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
+					append(args, r.text("node"), epoch, until)...)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -270,8 +270,10 @@ func (s *SQL) enter(ctx context.Context, may func(aliveUntil int64) error) error
 	err := s.inTx(ctx, func(c *sql.Conn) error {
 		err := c.QueryRowContext(ctx, s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?"+s.lock()), s.cfg.Node).Scan(&epoch, &until)
 		if errors.Is(err, sql.ErrNoRows) {
-			epoch = 1
-			_, err = c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, 1, ?)"), s.cfg.Node, s.aliveUntil())
+			// Purge may have deleted the row of a process that is only paused: begin beyond all earlier epochs.
+			epoch, until = time.Now().UnixMilli(), s.aliveUntil()
+			s.returns = append(s.returns, until)
+			_, err = c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, ?, ?)"), s.cfg.Node, epoch, until)
 			return err
 		}
 		if err == nil {
@@ -339,7 +341,8 @@ type silent struct {
 // need no more.
 func (s *SQL) adopt(ctx context.Context) (ids []string, err error) {
 	var epoch int64
-	if err := s.cfg.DB.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"), s.cfg.Node).Scan(&epoch); err != nil {
+	err = s.cfg.DB.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"), s.cfg.Node).Scan(&epoch)
+	if err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return nil, err
 	}
 	if epoch != s.epoch.Load() {
@@ -412,8 +415,9 @@ func (s *SQL) takeOver(ctx context.Context, from silent, definitions []string) (
 		if err := s.lockNode(ctx, c); err != nil {
 			return err
 		}
-		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = epoch + 1, alive_until = ? WHERE node = ? AND alive_until = ?"),
-			takenOver, from.node, from.until)
+		now := time.Now().UnixMilli() // Purge reads from the epoch how long the node has been gone
+		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
+			"alive_until = ? WHERE node = ? AND alive_until = ?"), now, now, takenOver, from.node, from.until)
 		if err != nil {
 			return err
 		}
@@ -435,7 +439,7 @@ func (s *SQL) takeOver(ctx context.Context, from silent, definitions []string) (
 func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
 	var epoch int64
 	err := c.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.lock()), s.cfg.Node).Scan(&epoch)
-	if err == nil && epoch != s.epoch.Load() {
+	if errors.Is(err, sql.ErrNoRows) || err == nil && epoch != s.epoch.Load() {
 		return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
 	}
 	return err

@@ -20,7 +20,15 @@ var (
 	valueCodes   = []int{18, 20, 275, 1299} // SQLITE_TOOBIG, _MISMATCH, _CONSTRAINT_CHECK, _CONSTRAINT_NOTNULL
 )
 
-const mysqlDuplicate = 1062
+const (
+	mysqlDuplicate = 1062
+	mysqlDenied    = 1142
+)
+
+// isDenied recognises a missing privilege on a table.
+func isDenied(err error) bool {
+	return mysqlNumber(err) == mysqlDenied || hasState(err, []string{"42501"})
+}
 
 // isDuplicate recognises a violated unique key.
 func isDuplicate(err error) bool {

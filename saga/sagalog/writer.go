@@ -188,7 +188,8 @@ func (w *connection) apply(ctx context.Context, group []*entry) error {
 	if err != nil {
 		return err
 	}
-	if err := fence.QueryRowContext(ctx, s.cfg.Node).Scan(&epoch); err != nil {
+	// If Purge has deleted the row, the epoch is 0, which fences every entry off.
+	if err := fence.QueryRowContext(ctx, s.cfg.Node).Scan(&epoch); err != nil && !errors.Is(err, sql.ErrNoRows) {
 		return err
 	}
 	var byKind [changeKinds][]change
