@@ -119,11 +119,7 @@ func (e *Engine) StartAsync(ctx context.Context, name string, params map[string]
 // this process or in another. When it returns the signal is in the log; it is
 // delivered once. The payload goes through encoding/json.
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
-	text, err := code.JSON(payload)
-	if err != nil {
-		return fmt.Errorf("saga: signal %q to %s: %w", name, id, err)
-	}
-	return e.code.Signal(ctx, id, name, text, o)
+	return e.code.Signal(ctx, id, name, payload, o)
 }
 
 // Get returns a saga as the log has it.

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"reflect"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/code"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -39,17 +39,14 @@ func Code[In, Out any](name, version string, fn func(c *Context, in In) (Out, er
 type Registrable interface{ program() *code.Program }
 
 func (f *Flow[In, Out]) program() *code.Program {
-	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Run: func(c *Context, in string) (string, error) {
-		var v In
-		if err := exactjson.Unmarshal([]byte(in), &v); err != nil {
-			return "", fmt.Errorf("the input of %s: %w", f.name, err)
-		}
-		out, err := f.fn(c, v)
+	run := func(c *Context, in any) (string, error) {
+		out, err := f.fn(c, *in.(*In))
 		if err != nil {
 			return "", err
 		}
 		return code.JSON(out)
-	}}
+	}
+	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Input: reflect.TypeFor[In](), Run: run}
 }
 
 // Step calls do, at least once, and returns its result when that is in the log. If
@@ -69,6 +66,7 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 // Await waits for a signal that Engine.Signal gives to the saga, which may have come
 // before. Each is delivered once, in the order of their arrival. With a timeout it
 // gives up after that time with ErrNoSignal, at once if it is negative; zero waits without end.
+// A signal that was sent after that time is left for a later Await, also if no node ran the saga then.
 func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	return code.Await[T](c, name, timeout)
 }
@@ -93,17 +91,19 @@ func Halt(err error) error { return code.Halt(err) }
 // Started is a saga under way, or one that has ended.
 type Started[Out any] struct {
 	// ID is the saga's, its XID under a coordinator.
-	ID  string
-	run *Run
+	ID     string
+	run    *Run
+	engine *Engine
 }
 
 // Wait returns the result of a saga once it has ended: an error that is a
 // *FailedError if it has failed. If ctx ends first, the saga goes on.
 func (s *Started[Out]) Wait(ctx context.Context) (Out, error) {
-	return result[Out](s.run.Wait(ctx))
+	saga, err := s.run.Wait(ctx)
+	return result[Out](s.engine, saga, err)
 }
 
-func result[Out any](s *Saga, err error) (Out, error) {
+func result[Out any](e *Engine, s *Saga, err error) (Out, error) {
 	var out Out
 	if err != nil {
 		return out, err
@@ -111,10 +111,8 @@ func result[Out any](s *Saga, err error) (Out, error) {
 	if s.Status != machine.Succeeded || s.Compensation != "" {
 		return out, &FailedError{Saga: s}
 	}
-	if err := exactjson.Unmarshal([]byte(code.Result(s)), &out); err != nil {
-		return out, fmt.Errorf("saga %s: its result: %w", s.ID, err)
-	}
-	return out, nil
+	err = e.code.Result(s, &out)
+	return out, err
 }
 
 // Start begins a saga; it is in the log when Start returns. It may be repeated
@@ -128,7 +126,7 @@ func (f *Flow[In, Out]) Start(ctx context.Context, e *Engine, in In, o StartOpti
 	if err != nil {
 		return nil, err
 	}
-	return &Started[Out]{ID: r.ID, run: r}, nil
+	return &Started[Out]{ID: r.ID, run: r, engine: e}, nil
 }
 
 // Run begins a saga and waits for its result, as Start and Wait.
@@ -144,7 +142,8 @@ func (f *Flow[In, Out]) Run(ctx context.Context, e *Engine, in In, o StartOption
 // Result waits for a saga that was begun earlier, also by another process, and
 // returns what Wait would have. While another process runs it the error is ErrRunning.
 func (f *Flow[In, Out]) Result(ctx context.Context, e *Engine, id string) (Out, error) {
-	return result[Out](e.Wait(ctx, id))
+	saga, err := e.Wait(ctx, id)
+	return result[Out](e, saga, err)
 }
 
 // FailedError is how a saga in code ended that has not succeeded, or was undone.

@@ -16,11 +16,22 @@ type ChangedError struct {
 	Saga, Flow, Version string
 	// Logged is what the log has, Found what the code comes to.
 	Logged, Found history.Place
+	// Reason describes a logged value that the code reads differently, or an undo that is gone. Unless the code
+	// also takes another path, Logged and Found are both that place; they are empty for the saga's input and result.
+	Reason string
 }
 
 func (e *ChangedError) Error() string {
+	if e.Reason != "" && e.Logged == e.Found {
+		return fmt.Sprintf("saga %s of %s, version %s: the code has changed: %s; run the code that it began with, "+
+			"and register the new code as another version", e.Saga, e.Flow, e.Version, e.Reason)
+	}
+	what := (&history.Difference{Logged: e.Logged, Found: e.Found}).Error()
+	if e.Reason != "" {
+		what += " (" + e.Reason + ")"
+	}
 	return fmt.Sprintf("saga %s of %s, version %s: the code has changed: %v; run the code that it began with, register the new code as another version, or call Context.Version before the new code",
-		e.Saga, e.Flow, e.Version, &history.Difference{Logged: e.Logged, Found: e.Found})
+		e.Saga, e.Flow, e.Version, what)
 }
 
 func (e *ChangedError) Unwrap() error { return driver.ErrChanged }
@@ -28,11 +39,29 @@ func (e *ChangedError) Unwrap() error { return driver.ErrChanged }
 func (r *run) changed(err error) error {
 	var d *history.Difference
 	if errors.As(err, &d) {
-		return &ChangedError{Saga: r.inst.ID, Flow: r.program.Name, Version: r.program.Version, Logged: d.Logged, Found: d.Found}
+		return &ChangedError{Saga: r.inst.ID, Flow: r.program.Name, Version: r.program.Version, Logged: d.Logged, Found: d.Found,
+			Reason: r.hint}
 	}
 	return err
 }
 
 func (r *run) refuse(logged, found history.Place) {
 	r.refused = r.changed(&history.Difference{Logged: logged, Found: found})
+}
+
+func (r *run) changedAt(at history.Place, format string, args ...any) *ChangedError {
+	return &ChangedError{Saga: r.inst.ID, Flow: r.program.Name, Version: r.program.Version, Logged: at, Found: at,
+		Reason: fmt.Sprintf(format, args...)}
+}
+
+func (r *run) undoIsGone(cmd *command) *ChangedError {
+	return r.changedAt(cmd.place, "%v had an undo, which is nil now", cmd.place)
+}
+
+// warn logs a difference that does not stop the saga now, once for each name.
+func (r *run) warn(e *ChangedError) {
+	if !r.warned[e.Logged.Name] {
+		r.warned[e.Logged.Name] = true
+		r.Logger.Warn("saga: the code does not match the log", "saga", e.Saga, "flow", r.program.Key(), "reason", e.Reason)
+	}
 }

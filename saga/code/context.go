@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
@@ -34,6 +35,10 @@ type command struct {
 	row     *machine.Row
 	// input goes into the row.
 	input any
+	// result is the type that the function reads the result as; nil for timers and versions.
+	result reflect.Type
+	// suspect: its signal is the reason for run.suspect, and has to be in later runs, too.
+	suspect bool
 	// do makes the call of a step or of a saga in the saga.
 	do func(ctx context.Context) ended
 	// undo takes the call back, or is nil.
@@ -82,7 +87,7 @@ func value[T any](c *Context, r *machine.Row) (T, error) {
 	if r.Failure != nil {
 		return v, &StepError{Name: r.Name, failure: r.Failure, names: c.s.run.ErrorNames}
 	}
-	if err := exactjson.Unmarshal([]byte(history.Value(r)), &v); err != nil {
+	if err := c.s.run.Unmarshal([]byte(history.Value(r)), &v); err != nil {
 		return v, fmt.Errorf("%s: its result: %w", r.Name, err)
 	}
 	return v, nil
@@ -141,7 +146,7 @@ func Halt(err error) error {
 
 // Step is saga.Step.
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
-	cmd := &command{place: c.place(history.Step, name)}
+	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T]()}
 	run := c.s.run
 	cmd.do = func(ctx context.Context) ended {
 		if undo != nil {
@@ -169,7 +174,7 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 		cmd.undo = func(ctx context.Context) error {
 			var v T
 			if cmd.row.Status == machine.Succeeded {
-				if err := exactjson.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
+				if err := run.Unmarshal([]byte(history.Value(cmd.row)), &v); err != nil {
 					return fmt.Errorf("the result that is to be undone: %w", err)
 				}
 			}
@@ -194,10 +199,12 @@ func (c *Context) Until(t time.Time) {
 
 // Await is saga.Await.
 func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
-	cmd := &command{place: c.place(history.Wait, name), signal: name}
+	cmd := &command{place: c.place(history.Wait, name), signal: name, result: reflect.TypeFor[T]()}
+	input := map[string]any{keyFields: fieldsOf(cmd.result)}
+	cmd.input = input
 	if timeout != 0 {
 		cmd.due = c.s.run.now.Add(timeout)
-		cmd.input = map[string]any{"until": cmd.due.UTC().Format(time.RFC3339Nano)}
+		input["until"] = cmd.due.UTC().Format(time.RFC3339Nano)
 	}
 	r := c.do(cmd)
 	if r.Status != machine.Succeeded {
@@ -209,7 +216,7 @@ func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 
 // Call runs the saga of a key in the saga and returns its result.
 func Call[Out any](c *Context, key string, in any) (Out, error) {
-	cmd := &command{place: c.place(history.Child, key)}
+	cmd := &command{place: c.place(history.Child, key), result: reflect.TypeFor[Out]()}
 	text, err := JSON(in)
 	if err != nil {
 		var none Out

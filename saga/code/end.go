@@ -70,7 +70,7 @@ func (r *run) fail(ctx context.Context) error {
 	return r.undo(ctx, i)
 }
 
-// toUndo returns what is undone, the last first. A step without an undo is left out.
+// toUndo returns what is undone, the last first. A step that never had an undo is left out.
 func (r *run) toUndo() ([]*command, error) {
 	var todo []*command
 	for _, row := range r.h.ToUndo() {
@@ -80,7 +80,12 @@ func (r *run) toUndo() ([]*command, error) {
 		}
 		if cmd.undo != nil {
 			todo = append(todo, cmd)
+		} else if row.ForUpdate {
+			return nil, r.undoIsGone(cmd)
 		}
+	}
+	if len(todo) > 0 && r.suspect != nil {
+		return nil, r.suspect
 	}
 	return todo, nil
 }
@@ -93,6 +98,7 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 		return err
 	}
 	for _, cmd := range todo {
+		r.undone = cmd.row
 		row, err := r.beginUndo(ctx, cmd, note)
 		if err != nil {
 			return err
@@ -176,6 +182,7 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) ended 
 		inst.ParentID = driver.ChildOf(cmd.row)
 		if err = r.Log().Write(ctx, &machine.Batch{Insert: inst}); err == nil {
 			inner = r.inner(p, inst, nil)
+			inner.first = true
 			err = inner.run(ctx)
 		} else if errors.Is(err, sagalog.ErrValue) { // it has not begun
 			return ended{status: machine.Failed, failure: r.FailureOf(err)}

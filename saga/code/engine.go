@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"sync"
 	"time"
@@ -22,23 +23,25 @@ type Engine struct {
 	mu       sync.Mutex
 	programs map[string]*Program // by name@version
 	// waiting are the instances that wait for a signal.
-	waiting map[string]chan struct{}
+	waiting map[string]listener
 	// watching: signals that other processes take in are looked for.
 	watching bool
 }
 
 // New returns an Engine.
 func New(d *driver.Driver) *Engine {
-	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]chan struct{}{}}
+	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}}
 }
 
-// Program is a function in one version: JSON in, JSON out.
+// Program is a function in one version.
 type Program struct {
 	Name, Version string
 	// Timeout bounds an instance. Zero means Config.Timeout.
 	Timeout time.Duration
-	// Run is nil if this process does not have the function.
-	Run func(c *Context, in string) (string, error)
+	// Input is the type of its input.
+	Input reflect.Type
+	// Run takes a pointer to an Input and returns JSON. It is nil if this process does not have the function.
+	Run func(c *Context, in any) (string, error)
 	id  string
 }
 
@@ -120,12 +123,6 @@ const (
 	codeTime = "at" // milliseconds since 1970
 )
 
-// Result is the result of a saga that has ended, as JSON.
-func Result(s *driver.Saga) string {
-	text, _ := s.Variables[codeOut].(string)
-	return text
-}
-
 // Shown returns a saga as its log has it.
 func (e *Engine) Shown(log *machine.Log, d sagalog.Definition) *driver.Saga {
 	return outcome(log.Instance, log.Rows, e.defined(d))
@@ -149,15 +146,17 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 	}
 	inst := e.newInstance(p, id, in)
 	inst.BusinessKey = o.BusinessKey
+	r := e.newRun(p, inst, nil)
+	r.first = true
 	err = e.First(life, &machine.Batch{Insert: inst}, true)
 	if errors.Is(err, sagalog.ErrUnanswered) {
-		e.launch(life, e.newRun(p, inst, nil), err)
+		e.launch(life, r, err)
 		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
 	}
 	if err != nil {
 		return nil, fail(err)
 	}
-	return e.launch(life, e.newRun(p, inst, nil), nil), nil
+	return e.launch(life, r, nil), nil
 }
 
 func (e *Engine) newInstance(p *Program, id, in string) *machine.Instance {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +50,20 @@ type run struct {
 	inside chan struct{}
 	// undoing: the saga is undone as soon as the function is where the log is.
 	undoing bool
+	// undone is the row whose compensation is under way.
+	undone *machine.Row
+	// first: the run has started the saga, so that this code wrote all of its log.
+	first bool
+	// dry: the run stops at the end of the log.
+	dry bool
+	// suspect is a likely change of the code, with which the saga may go on but not be undone.
+	suspect error
+	// hint is a possible reason for the function to depart from the log.
+	hint string
+	// warned has the names of the places that warn has reported.
+	warned map[string]bool
+	// inbox has the signals that were read and not yet delivered, by name, oldest first.
+	inbox map[string][]*machine.Row
 
 	// calls are steps and inner sagas under way.
 	results chan ended
@@ -60,7 +75,7 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows), life: e.Life(i.ID),
 		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, inside: make(chan struct{}),
 		open: map[string]*command{}, all: map[string]*command{}, results: make(chan ended), undoing: i.Compensation != "",
-		limit: time.Now().Add(p.Timeout)}
+		limit: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
 	r.isReplayed = sync.OnceFunc(func() { close(r.replayed) })
 	at, _ := i.StartParams[codeTime].(int64)
 	r.now = time.UnixMilli(at).UTC()
@@ -112,8 +127,17 @@ func (r *run) rehearse(ctx context.Context) error {
 // play runs the function until it returns.
 func (r *run) play(ctx, calls context.Context) (*strand, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
+	if !r.first && (!r.undoing || r.h.Behind()) { // a saga that has done nothing can always be undone
+		if err := r.checkValue(history.Place{}, in, r.program.Input); err != nil {
+			return nil, err
+		}
+	}
 	main := r.spawn(nil, "", func(c *Context) (err error) {
-		r.out, err = r.program.Run(c, in)
+		v := reflect.New(r.program.Input).Interface()
+		if err := r.Unmarshal([]byte(in), v); err != nil {
+			return fmt.Errorf("the input of %s: %w", r.program.Name, err)
+		}
+		r.out, err = r.program.Run(c, v)
 		return err
 	})
 	for !main.ended {
@@ -163,9 +187,15 @@ func (r *run) begin(ctx context.Context) error {
 		if err != nil {
 			return r.changed(err)
 		}
+		if row == nil && r.dry {
+			return errEndOfLog
+		}
 		r.open[cmd.place.Path], r.all[cmd.place.Path] = cmd, cmd
 		if cmd.row = row; row != nil {
 			cmd.repeats = !row.Finished()
+			if row.ForUpdate && cmd.undo == nil {
+				r.warn(r.undoIsGone(cmd))
+			}
 			if until := untilOf(row); !until.IsZero() { // the log knows
 				cmd.due = until
 			}
@@ -225,8 +255,7 @@ func (r *run) stopFor(err error, cmd *command) error {
 }
 
 func untilOf(row *machine.Row) time.Time {
-	in, _ := row.Input.(map[string]any)
-	text, _ := in["until"].(string)
+	text, _ := entry[string](row.Input, "until")
 	t, err := time.Parse(time.RFC3339Nano, text)
 	if err != nil {
 		return time.Time{}
@@ -243,10 +272,8 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 		if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {
 			return nil
 		}
-		for _, other := range r.h.Rows() {
-			if other.ID == row.CompensatedFor {
-				return other
-			}
+		if row.IsCompensation() {
+			return r.undone
 		}
 		return row
 	})
@@ -259,6 +286,11 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	if err != nil {
 		return nil, r.changed(err)
 	}
+	for _, row := range rows {
+		if err := r.checkLogged(r.open[row.ServiceMethod]); err != nil {
+			return nil, err
+		}
+	}
 	if len(rows) > 0 {
 		return rows, nil
 	}
@@ -268,6 +300,9 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	r.isReplayed()
 	if r.undoing {
 		return nil, errUndo
+	}
+	if r.dry {
+		return nil, errEndOfLog
 	}
 	for _, cmd := range r.open {
 		if !cmd.launched && cmd.do != nil {
@@ -305,13 +340,19 @@ func (r *run) record(ctx context.Context, end ended) error {
 	if end.fatal != nil {
 		return end.fatal
 	}
-	row := end.command.row
+	cmd, row := end.command, end.command.row
+	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded { // it may have ended earlier
+		if err := r.checkValue(cmd.place, end.value, cmd.result); err != nil {
+			return err
+		}
+	}
 	row.Status, row.Failure = end.status, end.failure
 	r.h.End(row, time.Now(), end.value)
 	if err := r.Log().Takes(row.Output); err != nil { // it is in doubt, and undone as such
 		row.Status, row.Failure = machine.Unknown, r.FailureOf(err)
 		r.h.End(row, time.Now(), "")
 	}
+	r.noteReading(cmd)
 	b := &machine.Batch{Done: []*machine.Row{row}}
 	if s := end.signal; s != nil {
 		s.Status, s.Ended = machine.Succeeded, row.Ended
@@ -364,45 +405,4 @@ func (r *run) await(ctx context.Context) (ended, error) {
 			return end, err
 		}
 	}
-}
-
-// longest is how long nothing need be looked at.
-const longest = time.Hour
-
-// waited returns a timer or a wait that has ended, or how long to wait for one.
-func (r *run) waited(ctx context.Context) (end ended, wait time.Duration, err error) {
-	var signals []*machine.Row
-	var first *command
-	for _, cmd := range r.open {
-		if cmd.signal != "" && signals == nil {
-			if signals, err = r.Log().Signals(ctx, r.inst.ID); err != nil {
-				return end, 0, err
-			}
-		}
-		if cmd.signal != "" {
-			if s := history.NextSignal(signals, cmd.signal); s != nil && r.before(cmd, end.command) {
-				text, _ := s.Input.(string)
-				end = ended{command: cmd, value: text, status: machine.Succeeded, signal: s}
-			}
-		}
-		if !cmd.due.IsZero() && (first == nil || cmd.due.Before(first.due)) {
-			first = cmd
-		}
-	}
-	if end.command != nil || first == nil {
-		return end, longest, nil
-	}
-	if wait = time.Until(first.due); wait > 0 {
-		return end, min(wait, longest), nil
-	}
-	end = ended{command: first, value: "null", status: machine.Succeeded}
-	if first.signal != "" {
-		end.status, end.failure = machine.Failed, &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
-	}
-	return end, 0, nil
-}
-
-// before tells which of two waits for a signal has it: the one that began first.
-func (r *run) before(a, b *command) bool {
-	return b == nil || history.Begun(a.row) < history.Begun(b.row)
 }

@@ -6,11 +6,12 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"maps"
+	"reflect"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
-	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -27,18 +28,22 @@ type SignalOptions struct {
 	Key string
 }
 
-// Signal gives a signal to an instance. text is its payload, as JSON.
-func (e *Engine) Signal(ctx context.Context, id, name, text string, o SignalOptions) error {
-	if err := e.signal(ctx, id, name, text, o); err != nil {
+// Signal gives a signal to an instance.
+func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
+	if err := e.signal(ctx, id, name, payload, o); err != nil {
 		return fmt.Errorf("saga: signal %q to %s: %w", name, id, err)
 	}
-	e.nudge(id)
+	e.nudge(id, name)
 	return nil
 }
 
-func (e *Engine) signal(ctx context.Context, id, name, text string, o SignalOptions) error {
+func (e *Engine) signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	if name == "" || len(name) > 100 {
 		return errors.New("want a name of 1 to 100 bytes")
+	}
+	text, err := JSON(payload)
+	if err != nil {
+		return err
 	}
 	now := time.Now()
 	rowID := sagalog.NewID(now)
@@ -46,14 +51,20 @@ func (e *Engine) signal(ctx context.Context, id, name, text string, o SignalOpti
 		sum := sha256.Sum256([]byte(name + "\x00" + o.Key))
 		rowID = "signal-" + hex.EncodeToString(sum[:16])
 	}
-	log, d, err := e.Load(ctx, id)
+	i, err := e.Instance(ctx, id)
+	if err != nil {
+		return err
+	}
+	d, err := e.DefinitionOf(ctx, i)
 	switch {
 	case err != nil:
 		return err
 	case d.Type != sagalog.Code:
 		return errors.New("a state machine takes no signals")
-	case hearsNothing(log.Instance):
-		return undelivered(log, rowID)
+	case hearsNothing(i) && o.Key == "":
+		return ErrEnded
+	case hearsNothing(i):
+		return e.undelivered(ctx, id, rowID)
 	}
 	delivered := &machine.Row{}
 	history.New(nil).End(delivered, now, text)
@@ -61,21 +72,26 @@ func (e *Engine) signal(ctx context.Context, id, name, text string, o SignalOpti
 		return err
 	}
 	row := &machine.Row{ID: rowID, InstanceID: id, Name: name, Type: string(history.Signal), ServiceName: d.Name,
+		ServiceMethod: typeID(reflect.TypeOf(payload)), ServiceType: sentPrefix + strconv.FormatInt(now.UnixMilli(), 10),
 		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}
 	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}})
 	if err != nil && (o.Key == "" || !errors.Is(err, sagalog.ErrExists)) {
 		return err
 	}
 	// The saga may have ended before the write. If that cannot be read, the signal counts as sent: a repetition would be a second one.
-	if log, _, err = e.Load(ctx, id); err == nil && hearsNothing(log.Instance) {
-		return undelivered(log, rowID)
+	if i, err = e.Instance(ctx, id); err == nil && hearsNothing(i) {
+		return e.undelivered(ctx, id, rowID)
 	}
 	return nil
 }
 
-// undelivered returns ErrEnded unless the saga has got the signal with this id.
-func undelivered(log *machine.Log, id string) error {
-	if slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.ID == id && r.Finished() }) {
+// undelivered returns ErrEnded unless a saga that has ended has got the signal with this row.
+func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
+	log, err := e.Store.Load(ctx, id)
+	if err != nil {
+		return fmt.Errorf("the saga takes no more signals, and whether it has got this one is unknown: %w", err)
+	}
+	if slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.ID == rowID && r.Finished() }) {
 		return nil
 	}
 	return ErrEnded
@@ -86,61 +102,13 @@ func hearsNothing(i *machine.Instance) bool {
 	return i.Compensation != "" || !i.Live && i.Status != machine.Unknown
 }
 
-// nudge lets an instance look for signals.
-func (e *Engine) nudge(id string) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	select {
-	case e.waiting[id] <- struct{}{}:
-	default:
-	}
-}
+// sentPrefix and the milliseconds since 1970 are the ServiceType of a signal: the tables' times are local, and ambiguous
+// when summer time ends. The prefix keeps history.Begun from reading them as a position.
+const sentPrefix = "t"
 
-// listen returns what tells of signals while a run waits for some.
-func (r *run) listen() chan struct{} {
-	for _, cmd := range r.open {
-		if cmd.signal != "" {
-			news := make(chan struct{}, 1)
-			r.e.mu.Lock()
-			defer r.e.mu.Unlock()
-			r.e.waiting[r.inst.ID] = news
-			return news
-		}
+func sentAt(signal *machine.Row) time.Time {
+	if ms, err := strconv.ParseInt(strings.TrimPrefix(signal.ServiceType, sentPrefix), 10, 64); err == nil {
+		return time.UnixMilli(ms)
 	}
-	return nil
-}
-
-func (r *run) unlisten(news chan struct{}) {
-	if news != nil {
-		r.e.mu.Lock()
-		defer r.e.mu.Unlock()
-		delete(r.e.waiting, r.inst.ID)
-	}
-}
-
-// watchEvery is how often signals are looked for that other processes took in.
-const watchEvery = time.Second
-
-// watchSignals looks for signals until the engine closes. The caller holds e.mu.
-func (e *Engine) watchSignals(ctx context.Context) {
-	if e.watching {
-		return
-	}
-	e.watching = true
-	ctx, stop := context.WithCancel(ctx)
-	e.Background(func() { <-e.Parked(); stop() }) // also a read that hangs
-	e.Background(func() {
-		for driver.Sleep(ctx, watchEvery) {
-			e.mu.Lock()
-			ids := slices.Collect(maps.Keys(e.waiting))
-			e.mu.Unlock()
-			rows, err := e.Store.Signals(ctx, ids)
-			if err != nil && ctx.Err() == nil {
-				e.Logger.Warn("saga: signals from other processes could not be read; trying again", "error", err)
-			}
-			for _, row := range rows {
-				e.nudge(row.InstanceID)
-			}
-		}
-	})
+	return signal.Started // an earlier release has sent it
 }

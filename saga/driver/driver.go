@@ -179,11 +179,37 @@ func (d *Driver) Load(ctx context.Context, id string) (*machine.Log, sagalog.Def
 	if err != nil {
 		return nil, sagalog.Definition{}, err
 	}
-	definition, err := d.Definition(ctx, log.Instance.MachineID)
-	if errors.Is(err, sagalog.ErrNotFound) { // which would say that there is no such saga
-		err = fmt.Errorf("saga %s: %w: %s", id, errUndefined, log.Instance.MachineID)
-	}
+	definition, err := d.DefinitionOf(ctx, log.Instance)
 	return log, definition, err
+}
+
+// DefinitionOf reads what an instance runs.
+func (d *Driver) DefinitionOf(ctx context.Context, i *machine.Instance) (sagalog.Definition, error) {
+	definition, err := d.Definition(ctx, i.MachineID)
+	if errors.Is(err, sagalog.ErrNotFound) { // which would say that there is no such saga
+		err = fmt.Errorf("saga %s: %w: %s", i.ID, errUndefined, i.MachineID)
+	}
+	return definition, err
+}
+
+// Instance is that of sagalog.SignalReader, for any store.
+func (d *Driver) Instance(ctx context.Context, id string) (*machine.Instance, error) {
+	if store, ok := d.Store.(sagalog.SignalReader); ok {
+		return store.Instance(ctx, id)
+	}
+	log, err := d.Store.Load(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return log.Instance, nil
+}
+
+// Signals returns the pending signals of instances: at least those with the given names.
+func (d *Driver) Signals(ctx context.Context, ids, names []string) ([]*machine.Row, error) {
+	if store, ok := d.Store.(sagalog.SignalReader); ok {
+		return store.SignalsNamed(ctx, ids, names)
+	}
+	return d.Store.Signals(ctx, ids)
 }
 
 var errUndefined = errors.New("its definition is not in the log")

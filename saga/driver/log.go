@@ -105,9 +105,9 @@ func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.
 	return log, of, err
 }
 
-// Signals are those of Store for one instance.
-func (l Log) Signals(ctx context.Context, id string) (rows []*machine.Row, err error) {
-	read := func() error { rows, err = l.d.Store.Signals(ctx, []string{id}); return err }
+// Signals are those of Driver for one instance.
+func (l Log) Signals(ctx context.Context, id string, names []string) (rows []*machine.Row, err error) {
+	read := func() error { rows, err = l.d.Signals(ctx, []string{id}, names); return err }
 	err = l.retry(ctx, id, read(), read)
 	return rows, err
 }

@@ -16,12 +16,21 @@ import (
 type Memory struct {
 	mu          sync.Mutex
 	instances   map[string]*machine.Log
-	order       []string
 	definitions []Definition
+	// children has the ids of instances by their ParentID, oldest first.
+	children map[string][]string
+	// rows has the index of each row in its log, by id; pending has those of undelivered signals, by name.
+	rows    map[rowKey]int
+	pending map[rowKey]map[int]bool
 }
 
+type rowKey struct{ instance, key string }
+
 // NewMemory returns an empty Memory.
-func NewMemory() *Memory { return &Memory{instances: map[string]*machine.Log{}} }
+func NewMemory() *Memory {
+	return &Memory{instances: map[string]*machine.Log{}, children: map[string][]string{}, rows: map[rowKey]int{},
+		pending: map[rowKey]map[int]bool{}}
+}
 
 // Write implements Store.
 func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
@@ -31,8 +40,7 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		if m.instances[i.ID] != nil || i.BusinessKey != "" && m.find(i.Tenant, i.BusinessKey) != nil {
 			return fmt.Errorf("instance %s, business key %q: %w", i.ID, i.BusinessKey, ErrExists)
 		}
-		m.instances[i.ID] = &machine.Log{Instance: copyInstance(i)}
-		m.order = append(m.order, i.ID)
+		m.insert(i)
 	}
 	if i := b.Restart; i != nil && (m.instances[i.ID] == nil || !m.instances[i.ID].Instance.Updated.Equal(b.Before)) {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
@@ -41,8 +49,7 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 		return fmt.Errorf("instance %s: %w", i.ID, ErrTaken)
 	}
 	for _, r := range b.Begun {
-		log := m.instances[r.InstanceID]
-		if slices.ContainsFunc(log.Rows, func(o *machine.Row) bool { return o.ID == r.ID }) {
+		if _, known := m.rows[rowKey{r.InstanceID, r.ID}]; known {
 			return fmt.Errorf("row %s of instance %s: %w", r.ID, r.InstanceID, ErrExists)
 		}
 	}
@@ -68,13 +75,26 @@ func (m *Memory) put(r *machine.Row) {
 	log := m.instances[r.InstanceID]
 	own := *r
 	own.Superseded, own.Compensation = false, ""
-	for i, other := range log.Rows {
-		if other.ID == r.ID {
-			log.Rows[i] = &own
-			return
-		}
+	n, known := m.rows[rowKey{r.InstanceID, r.ID}]
+	if !known {
+		n, log.Rows = len(log.Rows), append(log.Rows, nil)
+		m.rows[rowKey{r.InstanceID, r.ID}] = n
 	}
-	log.Rows = append(log.Rows, &own)
+	log.Rows[n] = &own
+	switch key := (rowKey{r.InstanceID, r.Name}); {
+	case history.Kind(r.Type) != history.Signal:
+	case r.Status != machine.Running:
+		delete(m.pending[key], n)
+	case len(m.pending[key]) == 0:
+		m.pending[key] = map[int]bool{n: true}
+	default:
+		m.pending[key][n] = true
+	}
+}
+
+func (m *Memory) insert(i *machine.Instance) {
+	m.instances[i.ID] = &machine.Log{Instance: copyInstance(i)}
+	m.children[i.ParentID] = append(m.children[i.ParentID], i.ID)
 }
 
 func copyInstance(i *machine.Instance) *machine.Instance {
@@ -125,12 +145,8 @@ func (m *Memory) ByBusinessKey(_ context.Context, tenant, key string) (*machine.
 func (m *Memory) Children(_ context.Context, parentID string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var ids []string
-	for _, id := range slices.Backward(m.order) {
-		if m.instances[id].Instance.ParentID == parentID {
-			ids = append(ids, id)
-		}
-	}
+	ids := slices.Clone(m.children[parentID])
+	slices.Reverse(ids)
 	return ids, nil
 }
 
@@ -158,8 +174,8 @@ func (m *Memory) Interrupted(context.Context) ([]*machine.Log, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var logs []*machine.Log
-	for _, id := range m.order {
-		if log := m.instances[id]; log.Instance.Live && log.Instance.ParentID == "" {
+	for _, id := range m.children[""] {
+		if log := m.instances[id]; log.Instance.Live {
 			logs = append(logs, copyLog(log))
 		}
 	}

@@ -113,3 +113,11 @@ type Releaser interface {
 	// AdoptExcept makes Adopt skip the released instances for which refused is true.
 	AdoptExcept(refused func(id string) bool)
 }
+
+// SignalReader is a Store in which the cost of a signal does not grow with the log of its saga.
+type SignalReader interface {
+	// Instance reads at least the ID, MachineID, Status, Compensation and Live of an instance.
+	Instance(ctx context.Context, id string) (*machine.Instance, error)
+	// SignalsNamed is Signals for some names. The signals of one instance and name come oldest first.
+	SignalsNamed(ctx context.Context, ids, names []string) ([]*machine.Row, error)
+}

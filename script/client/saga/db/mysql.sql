@@ -60,7 +60,7 @@ CREATE TABLE IF NOT EXISTS seata_state_inst (
     gmt_updated              DATETIME(3),
     gmt_end                  DATETIME(3),
     PRIMARY KEY (id, machine_inst_id),
-    KEY idx_machine_inst_id (machine_inst_id)
+    KEY idx_machine_inst_id (machine_inst_id, status, name)
 ) ENGINE = InnoDB DEFAULT CHARSET = utf8mb4;
 
 -- The processes that run sagas. alive_until is in milliseconds since 1970.

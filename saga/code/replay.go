@@ -1,0 +1,62 @@
+package code
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// errEndOfLog ends a dry run where a real one would write or call something.
+var errEndOfLog = errors.New("the end of the log")
+
+// Check returns why this engine could not continue or undo a saga, or nil. It calls no step and writes nothing.
+func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
+	p := e.defined(d)
+	if err := e.have(p, log.Instance.ID); err != nil {
+		return err
+	}
+	return e.newRun(p, log.Instance, log.Rows).dryRun(ctx)
+}
+
+func (r *run) dryRun(ctx context.Context) error {
+	defer r.unwind()
+	r.dry = true
+	if _, err := r.play(ctx, ctx); err != nil && !errors.Is(err, errEndOfLog) && !errors.Is(err, errUndo) {
+		return err
+	}
+	for _, cmd := range r.open {
+		if s := history.NextSignal(r.h.Rows(), cmd.signal); s != nil && !r.undoing {
+			if err := r.checkPending(cmd, s); err != nil {
+				return err
+			}
+		}
+	}
+	todo, err := r.toUndo()
+	for _, cmd := range todo {
+		if cmd.place.Kind == history.Child {
+			err = errors.Join(err, r.dryRunInner(ctx, cmd))
+		}
+	}
+	if err == nil {
+		return r.suspect
+	}
+	return err
+}
+
+func (r *run) dryRunInner(ctx context.Context, cmd *command) error {
+	inner, err := r.begunInner(ctx, cmd, cmd.place.Name)
+	if err == nil && inner != nil {
+		err = inner.dryRun(ctx)
+	} else if err == nil && r.e.program(cmd.place.Name) == nil {
+		err = driver.ErrNotRegistered
+	}
+	if err != nil {
+		return fmt.Errorf("saga %s: nested %v: %w", r.inst.ID, cmd.place, err)
+	}
+	return nil
+}

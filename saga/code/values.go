@@ -1,0 +1,203 @@
+package code
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"reflect"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// This file checks that the present code reads logged values as the code that wrote them did.
+//
+// An input or result was written from the type that read it, so the value alone shows a change: data that no field
+// takes, together with a field that gets no data, is a rename or a move. Either alone is a removed or an added field.
+// A signal is written by its sender, and may never have matched. So a wait also logs which fields it reads.
+
+// Keys in the input and output of a row. Earlier releases neither write nor read them.
+const (
+	// keyFields has fieldsOf a wait's type: in the input as of its begin, in the output as of the delivery.
+	keyFields = "fields"
+	// keyUnreadable marks a value that the code could not decode when it was logged.
+	keyUnreadable = "unreadable"
+)
+
+// maxFields bounds keyFields, in bytes.
+const maxFields = 4000
+
+func fieldsOf(t reflect.Type) string {
+	text := strings.Join(exactjson.Fields(t), ",")
+	return strings.ToValidUTF8(text[:min(len(text), maxFields)], "")
+}
+
+var mainPackage = sync.OnceValue(func() string {
+	if info, ok := debug.ReadBuildInfo(); ok {
+		return info.Path
+	}
+	return "main"
+})
+
+// typeID identifies a named type across builds; it is empty for other types.
+func typeID(t reflect.Type) string {
+	for t != nil && t.Name() == "" && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) {
+		t = t.Elem()
+	}
+	if t == nil || t.PkgPath() == "" {
+		return ""
+	}
+	pkg := t.PkgPath()
+	if pkg == "main" {
+		pkg = mainPackage()
+	}
+	sum := sha256.Sum256([]byte(path.Join(pkg, t.Name())))
+	return "type " + hex.EncodeToString(sum[:8])
+}
+
+func entry[T any](params any, key string) (T, bool) {
+	m, _ := params.(map[string]any)
+	v, ok := m[key].(T)
+	return v, ok
+}
+
+// diff decodes a logged value as t. The type's JSON methods are code of the application.
+func (r *run) diff(text string, t reflect.Type) (d exactjson.Difference, err error) {
+	err = r.Protect(r.inst.ID, "decoding "+t.String(), func() error {
+		v := reflect.New(t).Interface()
+		err := r.Unmarshal([]byte(text), v)
+		if err == nil {
+			d = exactjson.Diff([]byte(text), v)
+		}
+		return err
+	})
+	return d, err
+}
+
+func moved(d exactjson.Difference) bool { return len(d.Unread) > 0 && len(d.Unset) > 0 }
+
+func (r *run) misread(at history.Place, t reflect.Type, d exactjson.Difference) *ChangedError {
+	return r.changedAt(at, "%s has %q, which %v does not read, and lacks %q", valueAt(at), d.Unread, t, d.Unset)
+}
+
+func (r *run) unreadable(at history.Place, t reflect.Type, err error) *ChangedError {
+	return r.changedAt(at, "%s cannot be read as %v: %v", valueAt(at), t, err)
+}
+
+func valueAt(at history.Place) string {
+	if at.Kind == "" {
+		return "the logged input"
+	}
+	return "the logged result of " + at.String()
+}
+
+// checkValue checks an input or a result that an earlier run has logged.
+func (r *run) checkValue(at history.Place, text string, t reflect.Type) error {
+	d, err := r.diff(text, t)
+	switch {
+	case err != nil:
+		return r.unreadable(at, t, err)
+	case moved(d):
+		return r.misread(at, t, d)
+	case len(d.Altered) > 0:
+		return r.changedAt(at, "%s changes its value when it is read as %v, at %q", valueAt(at), t, d.Altered)
+	case len(d.Unread) > 0:
+		r.warn(r.changedAt(at, "%s has %q, which %v does not read", valueAt(at), d.Unread, t))
+	}
+	return nil
+}
+
+// checkLogged checks the result of a command that ended in an earlier run.
+func (r *run) checkLogged(cmd *command) error {
+	row := cmd.row
+	if before, _ := entry[bool](row.Output, keyUnreadable); before || cmd.result == nil || row.Status != machine.Succeeded {
+		return nil
+	}
+	if cmd.signal == "" {
+		return r.checkValue(cmd.place, history.Value(row), cmd.result)
+	}
+	d, err := r.diff(history.Value(row), cmd.result)
+	if err == nil {
+		return r.checkFields(cmd, d)
+	}
+	changed := r.unreadable(cmd.place, cmd.result, err)
+	if _, wasRead := entry[string](row.Output, keyFields); wasRead {
+		return changed
+	}
+	r.hint = changed.Reason // an earlier release delivered it, and Await may have failed then, too
+	r.warn(changed)
+	return nil
+}
+
+// checkPending checks a signal that is about to be delivered. One of a wrong type is an error of Await instead.
+func (r *run) checkPending(cmd *command, signal *machine.Row) error {
+	text, _ := signal.Input.(string)
+	d, _ := r.diff(text, cmd.result)
+	if moved(d) && signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) {
+		return r.misread(cmd.place, cmd.result, d) // the sender has another build of the same type
+	}
+	return r.checkFields(cmd, d)
+}
+
+// checkFields checks a signal against the fields that its wait has logged.
+func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
+	if !moved(d) {
+		return nil
+	}
+	fields, known := entry[string](cmd.row.Output, keyFields)
+	if !known {
+		fields, known = entry[string](cmd.row.Input, keyFields)
+	}
+	changed := r.misread(cmd.place, cmd.result, d)
+	before := strings.Split(fields, ",")
+	wasRead := func(m exactjson.Member) bool { return slices.Contains(before, strings.ToLower(m.String())) }
+	isNew := func(m exactjson.Member) bool { return !wasRead(m) || slices.Contains(d.Unread, m) }
+	if fields != fieldsOf(cmd.result) && slices.ContainsFunc(d.Unread, wasRead) && slices.ContainsFunc(d.Unset, isNew) {
+		return changed
+	}
+	if !known || d.LooksRenamed() {
+		r.warn(changed)
+	}
+	if !known && d.LooksRenamed() { // an earlier release logged the wait: the code may or may not have changed
+		r.suspect, cmd.suspect = changed, true
+	}
+	return nil
+}
+
+// noteReading adds to a command's new result how the present code reads it, if the log has room for that.
+func (r *run) noteReading(cmd *command) {
+	if cmd.result == nil || cmd.suspect || cmd.row.Status != machine.Succeeded {
+		return
+	}
+	out := cmd.row.Output.(map[string]any)
+	if _, err := r.diff(history.Value(cmd.row), cmd.result); err != nil {
+		out[keyUnreadable] = true
+	} else if cmd.signal != "" {
+		out[keyFields] = fieldsOf(cmd.result)
+	}
+	if r.Log().Takes(out) != nil {
+		delete(out, keyUnreadable)
+		delete(out, keyFields)
+	}
+}
+
+// Result decodes the result of a saga that has succeeded.
+func (e *Engine) Result(s *driver.Saga, into any) error {
+	text, _ := s.Variables[codeOut].(string)
+	if err := e.Unmarshal([]byte(text), into); err != nil {
+		return fmt.Errorf("saga %s: its result: %w", s.ID, err)
+	}
+	if d := exactjson.Diff([]byte(text), into); d.LooksRenamed() {
+		name, version, _ := strings.Cut(s.Machine, "@")
+		return &ChangedError{Saga: s.ID, Flow: name, Version: version,
+			Reason: fmt.Sprintf("its logged result has %q, which the code does not read, and lacks %q", d.Unread, d.Unset)}
+	}
+	return nil
+}

@@ -1,0 +1,171 @@
+package code
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// longest is how long nothing need be looked at.
+const longest = time.Hour
+
+// waited returns a timer or a wait that has ended, or how long to wait for one.
+func (r *run) waited(ctx context.Context) (end ended, wait time.Duration, err error) {
+	now := time.Now() // before the read, which then has every signal that came in time
+	if err := r.fillInbox(ctx); err != nil {
+		return end, 0, err
+	}
+	var first, receiver *command
+	for _, cmd := range r.open {
+		if !cmd.due.IsZero() && (first == nil || cmd.due.Before(first.due)) {
+			first = cmd
+		}
+	}
+	expired := first != nil && !first.due.After(now)
+	for _, cmd := range r.open {
+		queue := r.inbox[cmd.signal]
+		if len(queue) == 0 || expired && cameAfter(queue[0], first) {
+			continue
+		}
+		if receiver == nil || history.Begun(cmd.row) < history.Begun(receiver.row) {
+			receiver = cmd
+		}
+	}
+	switch {
+	case receiver != nil:
+		s := r.inbox[receiver.signal][0]
+		r.inbox[s.Name] = r.inbox[s.Name][1:]
+		text, _ := s.Input.(string)
+		return ended{command: receiver, value: text, status: machine.Succeeded, signal: s}, 0, r.checkPending(receiver, s)
+	case first == nil:
+		return end, longest, nil
+	case !expired:
+		return end, min(time.Until(first.due), longest), nil
+	}
+	end = ended{command: first, value: "null", status: machine.Succeeded}
+	if first.signal != "" {
+		end.status, end.failure = machine.Failed, &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
+	}
+	return end, 0, nil
+}
+
+// cameAfter reports whether a timer or wait would have ended before a signal, had a node been running the saga. One that
+// begins after its due time still finds the signals that are there.
+func cameAfter(signal *machine.Row, cmd *command) bool {
+	sent := sentAt(signal)
+	return sent.After(cmd.due) && sent.After(cmd.row.Started)
+}
+
+// missing returns the names of the signals that the run waits for and does not have in its inbox.
+func (r *run) missing() (names []string) {
+	for _, cmd := range r.open {
+		if cmd.signal != "" && len(r.inbox[cmd.signal]) == 0 {
+			names = append(names, cmd.signal)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+func (r *run) fillInbox(ctx context.Context) error {
+	names := r.missing()
+	if len(names) == 0 {
+		return nil
+	}
+	rows, err := r.Log().Signals(ctx, r.inst.ID, names)
+	seen := map[string]bool{}
+	for _, row := range rows { // the store may return more, as MySQL compares names in any case
+		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] {
+			r.inbox[row.Name], seen[row.ID] = append(r.inbox[row.Name], row), true
+		}
+	}
+	return err
+}
+
+// listener is a run that waits for signals.
+type listener struct {
+	names []string
+	news  chan struct{}
+}
+
+// nudge lets an instance look for a signal, if it waits for one of that name.
+func (e *Engine) nudge(id, name string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if l := e.waiting[id]; slices.Contains(l.names, name) {
+		select {
+		case l.news <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// listen returns what tells of signals while a run waits for some.
+func (r *run) listen() chan struct{} {
+	names := r.missing()
+	if len(names) == 0 {
+		return nil
+	}
+	news := make(chan struct{}, 1)
+	r.e.mu.Lock()
+	defer r.e.mu.Unlock()
+	r.e.waiting[r.inst.ID] = listener{names, news}
+	return news
+}
+
+func (r *run) unlisten(news chan struct{}) {
+	if news != nil {
+		r.e.mu.Lock()
+		defer r.e.mu.Unlock()
+		delete(r.e.waiting, r.inst.ID)
+	}
+}
+
+// watchEvery is how often signals are looked for that other processes took in.
+const watchEvery = time.Second
+
+// watchSignals looks for signals until the engine closes. The caller holds e.mu.
+func (e *Engine) watchSignals(ctx context.Context) {
+	if e.watching {
+		return
+	}
+	e.watching = true
+	ctx, stop := context.WithCancel(ctx)
+	e.Background(func() { <-e.Parked(); stop() }) // also a read that hangs
+	e.Background(func() {
+		for driver.Sleep(ctx, watchEvery) {
+			if err := e.pollSignals(ctx); err != nil && ctx.Err() == nil {
+				e.Logger.Warn("saga: signals from other processes could not be read; trying again", "error", err)
+			}
+		}
+	})
+}
+
+// pollChunk is how many instances share a query, and with it the names of their signals.
+const pollChunk = 100
+
+func (e *Engine) pollSignals(ctx context.Context) error {
+	e.mu.Lock()
+	waiting := maps.Clone(e.waiting)
+	e.mu.Unlock()
+	for ids := range slices.Chunk(slices.Collect(maps.Keys(waiting)), pollChunk) {
+		var names []string
+		for _, id := range ids {
+			names = append(names, waiting[id].names...)
+		}
+		slices.Sort(names)
+		rows, err := e.Signals(ctx, ids, slices.Compact(names))
+		if err != nil {
+			return err
+		}
+		for _, row := range rows {
+			e.nudge(row.InstanceID, row.Name)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,69 @@
+package sagalog
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// Instance implements SignalReader.
+func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance, err error) {
+	if err := s.settle(ctx); err != nil {
+		return nil, err
+	}
+	err = s.each(ctx, "SELECT id, machine_id, status, compensation_status, is_running FROM {p}state_machine_inst WHERE id = ?",
+		[]any{id}, func(r *record) error { found = r.instance(); return nil })
+	if err == nil && found == nil {
+		err = ErrNotFound
+	}
+	if err != nil {
+		return nil, fmt.Errorf("saga log: instance %s: %w", id, err)
+	}
+	return found, nil
+}
+
+// SignalsNamed implements SignalReader.
+func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
+	for ids := range slices.Chunk(ids, loadChunk) {
+		for names := range slices.Chunk(names, loadChunk) {
+			instances, args := list(ids)
+			named, more := list(names)
+			// The partial index on pending signals needs literals here.
+			err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+instances+
+				" AND name IN "+named+" AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id", append(args, more...),
+				func(r *record) error { all = append(all, r.row()); return nil })
+			if err != nil {
+				return nil, fmt.Errorf("saga log: signals: %w", err)
+			}
+		}
+	}
+	return all, nil
+}
+
+// Instance implements SignalReader.
+func (m *Memory) Instance(_ context.Context, id string) (*machine.Instance, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if log := m.instances[id]; log != nil {
+		return copyInstance(log.Instance), nil
+	}
+	return nil, fmt.Errorf("instance %s: %w", id, ErrNotFound)
+}
+
+// SignalsNamed implements SignalReader.
+func (m *Memory) SignalsNamed(_ context.Context, ids, names []string) (rows []*machine.Row, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range ids {
+		for _, name := range names {
+			for _, n := range slices.Sorted(maps.Keys(m.pending[rowKey{id, name}])) {
+				own := *m.instances[id].Rows[n]
+				rows = append(rows, &own)
+			}
+		}
+	}
+	return rows, nil
+}

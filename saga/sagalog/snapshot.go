@@ -1,0 +1,92 @@
+package sagalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// Snapshot copies sagas from a database into memory, for saga.Engine.Replay: those with the given ids, or else all
+// unfinished ones, with their nested sagas and all definitions. It only reads, and does not join cfg.Node.
+// Do not call Recover on the copy: it would run the sagas' steps a second time.
+func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	s, m := &SQL{cfg: cfg, room: unlimited}, NewMemory()
+	err := s.probe(ctx)
+	if err == nil && len(ids) == 0 {
+		ids, err = s.Unfinished(ctx)
+	}
+	for err == nil && len(ids) > 0 {
+		ids, err = s.copyTo(ctx, m, ids)
+	}
+	if err != nil {
+		return nil, err
+	}
+	ids, err = texts(cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_def ORDER BY gmt_create")))
+	if err != nil {
+		return nil, fmt.Errorf("saga log: definitions: %w", err)
+	}
+	for _, id := range ids {
+		d, err := s.ByID(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		m.definitions = append(m.definitions, d)
+	}
+	return m, nil
+}
+
+// copyTo copies instances, and returns the ids of those nested in them.
+func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []string, err error) {
+	logs, err := s.loadAll(ctx, ids, false)
+	if err != nil {
+		return nil, err
+	}
+	slices.SortStableFunc(logs, func(a, b *machine.Log) int { return a.Instance.Started.Compare(b.Instance.Started) })
+	for _, log := range logs {
+		if m.instances[log.Instance.ID] != nil {
+			continue
+		}
+		m.insert(log.Instance)
+		for _, r := range log.Rows {
+			m.put(r)
+			if history.Kind(r.Type) == history.Child {
+				children, err := s.Children(ctx, r.InstanceID+":"+r.ID)
+				if err != nil {
+					return nil, err
+				}
+				nested = append(nested, children...)
+			}
+		}
+	}
+	return nested, nil
+}
+
+// Unfinished lists the instances of all nodes that are running, in doubt or partly undone, except nested ones.
+func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
+	ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
+		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id"),
+		true, string(machine.Succeeded), string(machine.Unknown)))
+	if err != nil {
+		return nil, fmt.Errorf("saga log: unfinished instances: %w", err)
+	}
+	return ids, nil
+}
+
+// Unfinished lists the instances that are running, in doubt or partly undone, except nested ones.
+func (m *Memory) Unfinished(context.Context) (ids []string, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range m.children[""] {
+		i := m.instances[id].Instance
+		if i.Live || i.Compensation != machine.Succeeded && (i.Compensation != "" || i.Status == machine.Unknown) {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
