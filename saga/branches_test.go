@@ -3,8 +3,10 @@ package saga_test
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -16,7 +18,12 @@ import (
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
+	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/gateway"
+	"github.com/qiao-tx/qiao/server/peers"
 	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage/memory"
 )
 
 func coordinatedEngine(t *testing.T, address string) (*saga.Engine, *client.Client) {
@@ -26,9 +33,30 @@ func coordinatedEngine(t *testing.T, address string) (*saga.Engine, *client.Clie
 	return openEngine(t, saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga(), Logger: quiet()}), c
 }
 
+func coordinatorWithMaxBranches(t *testing.T, n int) (address string) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	store, registry := memory.New(), peers.New(quiet())
+	tc, err := coordinator.New(t.Context(), coordinator.Config{Sole: true, Store: store, Dispatcher: registry,
+		Address: listener.Addr().String(), Logger: quiet(), Machine: txn.Machine{MaxBranches: n}})
+	require.NoError(t, err)
+	require.NoError(t, tc.Start(t.Context()))
+	g := gateway.New(gateway.Config{Coordinator: tc, Peers: registry, StoreStats: store.Stats, Logger: quiet(),
+		Health: func() error { return nil }, MaxConnections: 10, MaxRequests: 100, FirstBytesTimeout: time.Minute})
+	served := make(chan error, 1)
+	go func() { served <- g.Serve(listener) }()
+	t.Cleanup(func() {
+		g.Stop()
+		assert.NoError(t, errors.Join(g.Close(context.Background()), <-served))
+		tc.Close()
+		assert.NoError(t, store.Close())
+	})
+	return listener.Addr().String()
+}
+
 func TestMoreStepsThanMaxBranches(t *testing.T) {
-	const steps = 10_050
-	e, _ := coordinatedEngine(t, servertest.Start(t))
+	const steps = 10
+	e, _ := coordinatedEngine(t, coordinatorWithMaxBranches(t, 3))
 	s, err := e.Wait(t.Context(), starter(t, e, 0, func(c *saga.Context, _ int) (_ int, err error) {
 		for i := 0; i < steps && err == nil; i++ {
 			_, err = saga.Step(c, "poll", func(context.Context) (int, error) { return 0, nil }, nil)

@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"os"
 	"path/filepath"
@@ -62,7 +63,11 @@ func TestLogOfAnOlderVersion(t *testing.T) {
 		}, nil)
 	})
 	require.NoError(t, e.Register(t.Context(), flow))
-	n, err := e.Recover(t.Context())
+	n, err := e.Replay(t.Context())
+	require.NoError(t, err)
+	assert.Equal(t, 4, n)
+	assertChangesOfTripAreFound(t, db)
+	n, err = e.Recover(t.Context())
 	require.NoError(t, err)
 	assert.Equal(t, 4, n)
 	ended := func(key string) *saga.Saga {
@@ -85,6 +90,22 @@ func TestLogOfAnOlderVersion(t *testing.T) {
 	assert.Equal(t, "hotel in Rome today", out)
 	slices.Sort(calls)
 	assert.Equal(t, []string{"b/did a", "undo a/did a", "undo hotel in Oslo"}, calls)
+}
+
+func assertChangesOfTripAreFound(t *testing.T, db *sql.DB) {
+	copied, err := sagalog.Snapshot(t.Context(), sagalog.Config{DB: db, Location: time.UTC})
+	require.NoError(t, err)
+	e := openEngine(t, saga.Config{Store: copied, Logger: quiet()})
+	require.NoError(t, e.Register(t.Context(), saga.Code("trip", "1", func(c *saga.Context, _ string) (int, error) {
+		_, _ = saga.Step[string](c, "hotel", nil, nil)
+		c.Sleep(time.Millisecond)
+		c.Version("gift", 0, 1)
+		return saga.Await[int](c, "go", 0)
+	})))
+	_, err = e.Replay(t.Context())
+	assert.ErrorContains(t, err, `step "hotel" at 1 had an undo`)
+	assert.ErrorContains(t, err, `signal "go" at 3 cannot be read as int`)
+	assert.ErrorIs(t, err, saga.ErrNoService)
 }
 
 // TestTimesThatArePast: whoever waits for them goes on at once, and whoever waits for

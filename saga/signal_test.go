@@ -47,8 +47,8 @@ func assertSignalsAreLinear(t *testing.T, store sagalog.Store, counter func() ui
 		signalMany(t, store, n)
 		return counter() - before
 	}
-	small, large := cost(15), cost(150)
-	t.Logf("30 signals cost %d, 300 cost %d", small, large)
+	small, large := cost(10), cost(100)
+	t.Logf("20 signals cost %d, 200 cost %d", small, large)
 	assert.Less(t, large, 20*small)
 }
 

@@ -1,6 +1,7 @@
 package action
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -40,7 +41,7 @@ type compensatedKey struct{}
 // Compensable calls are then allowed in the step; their own Compensate is never called. A saga's engine declares this
 // for the functions of its process. A service that a step calls over the network has to do so itself.
 func WithCompensation(ctx context.Context) context.Context {
-	return context.WithValue(ctx, compensatedKey{}, xid.FromContext(ctx))
+	return context.WithValue(ctx, compensatedKey{}, ctx)
 }
 
 // inSagaStep is Register in a step of a saga. The coordinator is not told: it sends no phase-two request for such a
@@ -49,11 +50,12 @@ func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 	if b.Type != protocol.TypeSagaAnnotation {
 		return ctx, errInSaga
 	}
-	if ctx.Value(compensatedKey{}) != b.XID {
+	step, ok := ctx.Value(compensatedKey{}).(context.Context)
+	if !ok || xid.FromContext(step) != b.XID {
 		return ctx, fmt.Errorf("%w; if that compensation exists, action.WithCompensation allows the call", errInSaga)
 	}
-	if ctx.Err() != nil { // the step is over, and may have been undone
-		return ctx, context.Cause(ctx)
+	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // it may have been undone
+		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
 	b.ID = 1 + mathrand.Int64N(math.MaxInt64) // the fence tells calls apart by it
 	return context.WithValue(WithBranch(ctx, b), sharingKey{}, &sharing{branch: b}), nil
