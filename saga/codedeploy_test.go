@@ -237,14 +237,17 @@ func TestASignalThatNeverMatchedIsNoChange(t *testing.T) {
 }
 
 func TestASignalFromAnotherBuildOfItsType(t *testing.T) {
-	b := deploy(t, sagalog.NewMemory(), "signal", charged{})
-	id := b.start()
-	type charged struct{ Cents int }
-	require.NoError(t, b.Signal(t.Context(), id, "cancel", 0, saga.SignalOptions{}))
-	require.NoError(t, b.Signal(t.Context(), id, "paid", &charged{70}, saga.SignalOptions{}))
-	_, err := b.Wait(t.Context(), id)
-	require.ErrorIs(t, err, saga.ErrChanged)
-	assert.Empty(t, b.refunds)
+	renamed := func() any { type charged struct{ Cents int }; return &charged{70} }
+	retyped := func() any { type charged struct{ Amount []int }; return charged{[]int{70}} }
+	for _, payload := range []any{renamed(), retyped()} {
+		b := deploy(t, sagalog.NewMemory(), "signal", charged{})
+		id := b.start()
+		require.NoError(t, b.Signal(t.Context(), id, "cancel", 0, saga.SignalOptions{}))
+		require.NoError(t, b.Signal(t.Context(), id, "paid", payload, saga.SignalOptions{}))
+		_, err := b.Wait(t.Context(), id)
+		require.ErrorIs(t, err, saga.ErrChanged)
+		assert.Empty(t, b.refunds)
+	}
 }
 
 func TestAnUnreadableValueIsNamed(t *testing.T) {

@@ -64,7 +64,7 @@ func TestLogOfAnOlderVersion(t *testing.T) {
 	})
 	require.NoError(t, e.Register(t.Context(), flow))
 	n, err := e.Replay(t.Context())
-	require.NoError(t, err)
+	require.ErrorContains(t, err, `step "flight" at 4 had an undo`, "which a saga that succeeds does not need")
 	assert.Equal(t, 4, n)
 	assertChangesOfTripAreFound(t, db)
 	n, err = e.Recover(t.Context())

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -12,8 +13,9 @@ import (
 // that has the new code and a sagalog.Snapshot as its store. It runs the functions of sagas against their logs, nested
 // sagas included, but calls no step, undo or service, and writes nothing.
 //
-// Without ids it checks the unfinished sagas of the engine's tenant, and of its application if it has one. It returns
-// how many it has checked, and their errors joined, such as ErrChanged, ErrNotRegistered and ErrNoService.
+// Without ids it checks the unfinished sagas of the engine's tenant; with Config.Application it skips those of other
+// applications whose code it lacks. It returns how many it has checked, and their errors joined,
+// such as ErrChanged, ErrNotRegistered and ErrNoService.
 func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err error) {
 	all := len(ids) == 0
 	if all {
@@ -34,8 +36,8 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		case ctx.Err() != nil:
 			return checked, errors.Join(append(failures, context.Cause(ctx))...)
 		case err != nil:
-		case all && (d.Tenant != e.driver.Tenant || app != "" && d.App != "" && d.App != app):
-			continue
+		case all && (d.Tenant != e.driver.Tenant || app != "" && !strings.HasPrefix(app, d.App) && !e.able(ctx, d.ID)):
+			continue // the column may have cut the application's name
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)
 		default:

@@ -3,6 +3,8 @@ package code
 import (
 	"crypto/sha256"
 	"encoding/hex"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"reflect"
@@ -46,12 +48,17 @@ var mainPackage = sync.OnceValue(func() string {
 	return "main"
 })
 
-// typeID identifies a named type across builds; it is empty for other types.
+// typeID identifies a named type, or a slice of one, across builds; it is empty for other types.
 func typeID(t reflect.Type) string {
-	for t != nil && t.Name() == "" && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) {
-		t = t.Elem()
-	}
-	if t == nil || t.PkgPath() == "" {
+	switch {
+	case t == nil:
+		return ""
+	case t.PkgPath() != "":
+	case t.Kind() == reflect.Pointer:
+		return typeID(t.Elem())
+	case t.Kind() == reflect.Slice && typeID(t.Elem()) != "":
+		return typeID(t.Elem()) + "[]"
+	default:
 		return ""
 	}
 	pkg := t.PkgPath()
@@ -139,9 +146,14 @@ func (r *run) checkLogged(cmd *command) error {
 // checkPending checks a signal that is about to be delivered. One of a wrong type is an error of Await instead.
 func (r *run) checkPending(cmd *command, signal *machine.Row) error {
 	text, _ := signal.Input.(string)
-	d, _ := r.diff(text, cmd.result)
-	if moved(d) && signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) {
-		return r.misread(cmd.place, cmd.result, d) // the sender has another build of the same type
+	d, err := r.diff(text, cmd.result)
+	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) // perhaps of another build
+	if sameType && moved(d) {
+		return r.misread(cmd.place, cmd.result, d)
+	}
+	// Other errors, such as those of a type that validates itself, occur within one build, too.
+	if wrong := new(json.UnmarshalTypeError); sameType && errors.As(err, &wrong) && wrong.Type.Kind() != reflect.Interface {
+		return r.unreadable(cmd.place, cmd.result, err)
 	}
 	return r.checkFields(cmd, d)
 }
