@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -86,7 +87,11 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 		ofDead = errors.Join(ofDead, d.recoverAll(ctx, adopted, resume))
 	})
 	all.Wait()
-	return len(own) + len(adopted), errors.Join(ofOwn, ofDead)
+	found := map[string]bool{}
+	for _, log := range slices.Concat(own, adopted) { // Interrupted may list one that was just adopted
+		found[log.Instance.ID] = true
+	}
+	return len(found), errors.Join(ofOwn, ofDead)
 }
 
 func (d *Driver) recoverAll(ctx context.Context, logs []*machine.Log, resume Resume) error {
