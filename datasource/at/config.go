@@ -31,6 +31,12 @@ const maxPollGrowth = 10
 // rollback, a report of failure, the last deletions.
 const cleanupWait = 5 * time.Second
 
+// Close lets a deletion run for closeGrace, and returns after closeWait at the latest.
+const (
+	closeGrace = time.Second
+	closeWait  = 3 * time.Second
+)
+
 // Config says how a database takes part.
 type Config struct {
 	// Dialect is the SQL that the database speaks. Required.

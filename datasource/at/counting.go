@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 
+	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/undo"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // What connections count, 0 if that is not known yet.
@@ -20,7 +22,7 @@ const (
 // found, and so does MySQL if the client asked for that (clientFoundRows), else those it changed.
 // Which, an UPDATE without effect tells. It is one of undo_log, because a trigger may change rows of the application's
 // tables whatever a statement assigns, and runs on a connection of our own, whose
-// LAST_INSERT_ID() nobody reads.
+// LAST_INSERT_ID() nobody reads. If the user may not update undo_log, the DSN is believed.
 func (r *Resource) countsFound(ctx context.Context) (bool, error) {
 	if r.cfg.Dialect != schema.MySQL {
 		return true, nil
@@ -40,9 +42,37 @@ func (r *Resource) countsFound(ctx context.Context) (bool, error) {
 		}
 		return r.deleteUndo(ctx, s, []undoKey{key})
 	})
+	if wrap.MySQLNumber(err) == mysqlMayNot && r.dsnCounts != 0 {
+		r.counts.Store(r.dsnCounts)
+		return r.dsnCounts == countsFound, nil
+	}
 	if err != nil {
 		return false, fmt.Errorf("find out how rows are counted: %w", err)
 	}
 	r.counts.Store(countsChanged + uint32(found)) // it is one row
 	return found > 0, nil
+}
+
+// countsFoundIn is countsFound after an UPDATE of rows. Where neither undo_log nor the DSN can tell, it probes one of
+// these rows, and takes back what triggers do. They may falsify the answer, so it is not cached.
+func (t *localTx) countsFoundIn(ctx context.Context, table *schema.Table, rows image.Image) (bool, error) {
+	if found, err := t.conn.res.countsFound(ctx); wrap.MySQLNumber(err) != mysqlMayNot {
+		return found, err
+	}
+	keys, err := keysOf(table, rows)
+	if err != nil {
+		return false, err
+	}
+	s, d := t.session(), t.dialect()
+	if _, err := s.Exec(ctx, "SAVEPOINT qiao_counting"); err != nil {
+		return false, err
+	}
+	where, args := image.WhereKeys(d, table, keys[:1], 1)
+	key := d.Quote(table.PrimaryKey[0])
+	found, err := s.Exec(ctx, "UPDATE "+table.Quoted(d)+" SET "+key+" = "+key+" WHERE "+where, args...)
+	if err != nil {
+		return false, fmt.Errorf("find out how rows are counted without the privilege UPDATE on undo_log: %w", err)
+	}
+	_, err = s.Exec(ctx, "ROLLBACK TO qiao_counting")
+	return found > 0, err
 }

@@ -1,10 +1,14 @@
 package at_test
 
 import (
+	"database/sql/driver"
 	"testing"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
@@ -28,5 +32,26 @@ func TestUpdatesWithoutEffect(t *testing.T) {
 		}
 		e.tc.rollback(x)
 		assert.Equal(t, "1|100\n2|200\n", e.dump("SELECT id, n FROM account ORDER BY id"))
+	})
+}
+
+func TestCountingNeedsNoUpdateOfTheUndoTable(t *testing.T) {
+	ddl := []string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100), (2, 200)"}
+	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
+		cfg := e.login(e.createUser("GRANT SELECT, INSERT, DELETE ON undo_log TO USER", "GRANT ALL ON account TO USER"))
+		cfg.ClientFoundRows = true
+		for statement, connect := range map[string]func(*mysql.Config) (driver.Connector, error){
+			"UPDATE account SET n = 100": mysql.NewConnector, // whose DSN AT cannot see
+			"UPDATE account SET n = 200": at.NewMySQL,
+			"INSERT INTO account VALUES (1, 100), (3, 5) ON DUPLICATE KEY UPDATE n = n": at.NewMySQL,
+		} {
+			inner, err := connect(cfg)
+			require.NoError(t, err)
+			limited := e.again(settings{wrap: func(driver.Connector) driver.Connector { return inner }})
+			ctx, x := limited.global()
+			limited.exec(ctx, statement)
+			limited.tc.rollback(x)
+			assert.Equal(t, "1|100\n2|200\n", e.dump("SELECT id, n FROM account ORDER BY id"))
+		}
 	})
 }

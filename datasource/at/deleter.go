@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 )
 
 // errClosed: the data source was closed; another process, or this one
@@ -22,13 +23,15 @@ type deleter struct {
 	delete func(context.Context, []undoKey) error
 	queue  chan deletion
 	closed chan struct{}
+	cancel context.CancelFunc
 	once   sync.Once
 	done   sync.WaitGroup
 }
 
 func newDeleter(del func(context.Context, []undoKey) error) *deleter {
-	d := &deleter{delete: del, queue: make(chan deletion, deleteBatch), closed: make(chan struct{})}
-	d.done.Go(d.run)
+	ctx, cancel := context.WithCancel(context.Background())
+	d := &deleter{delete: del, queue: make(chan deletion, deleteBatch), closed: make(chan struct{}), cancel: cancel}
+	d.done.Go(func() { d.run(ctx) })
 	return d
 }
 
@@ -53,13 +56,15 @@ func (d *deleter) remove(ctx context.Context, key undoKey) error {
 	}
 }
 
-// close ends the goroutine, after the statement that runs.
+// close ends the goroutine, after the statement that runs or closeGrace. The coordinator repeats what is left.
 func (d *deleter) close() {
 	d.once.Do(func() { close(d.closed) })
+	defer d.cancel()
+	defer time.AfterFunc(closeGrace, d.cancel).Stop()
 	d.done.Wait()
 }
 
-func (d *deleter) run() {
+func (d *deleter) run(ctx context.Context) {
 	var batch []deletion
 	var keys []undoKey
 	for {
@@ -76,7 +81,7 @@ func (d *deleter) run() {
 		for _, w := range batch {
 			keys = append(keys, w.key)
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), cleanupWait)
+		ctx, cancel := context.WithTimeout(ctx, cleanupWait)
 		err := d.delete(ctx, keys)
 		cancel()
 		for _, w := range batch {

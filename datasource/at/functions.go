@@ -1,6 +1,7 @@
 package at
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // What is remembered of functions: for as long as the schema of a table, and not more than
@@ -19,6 +21,9 @@ const (
 	functionsLive = 15 * time.Minute
 	maxFunctions  = 4096
 )
+
+// probeWait bounds hiddenWrites, which may wait for a migration that waits for the caller's local transaction.
+const probeWait = 15 * time.Second
 
 // functions remembers what those of the database do.
 type functions struct {
@@ -34,9 +39,9 @@ func (f *functions) clear() {
 
 // function is what the functions of a name do.
 type function struct {
-	writes, hidden bool
-	calls          []sqlparse.Call
-	readAt         time.Time
+	writes bool
+	calls  []sqlparse.Call
+	readAt time.Time
 }
 
 // ofLastStatement are functions that tell of the statement before. That may be one of AT's own: on MySQL always, elsewhere
@@ -69,7 +74,7 @@ func (c *conn) refuseWriters(ctx context.Context, global string, st *sqlparse.St
 	}
 	calls := st.Calls
 	for i := 0; i < len(calls); i++ {
-		f, err := c.res.functions.find(ctx, catalogue{c}, c.res.cfg.Dialect, calls[i])
+		f, err := c.res.functions.find(ctx, c, calls[i])
 		switch {
 		case err != nil:
 			return fmt.Errorf("find out what the function %s does: %w", calls[i].Name, err)
@@ -77,11 +82,6 @@ func (c *conn) refuseWriters(ctx context.Context, global string, st *sqlparse.St
 			return &sqlparse.Unsupported{
 				Reason: "the function " + calls[i].Name + " may change rows that are not in the images",
 				Remedy: "run its statements one by one, or, " + harmlessFunction(c.res.cfg.Dialect),
-			}
-		case f.hidden:
-			return &sqlparse.Unsupported{
-				Reason: "the function " + calls[i].Name + " may change rows that are not in the images, and the database does not show its text to this user",
-				Remedy: harmlessFunction(c.res.cfg.Dialect),
 			}
 		}
 		for _, inner := range f.calls {
@@ -100,21 +100,28 @@ func harmlessFunction(d schema.Dialect) string {
 	return "if it only reads, or gives out numbers, declare it READS SQL DATA"
 }
 
-func (f *functions) find(ctx context.Context, s meta.Queryer, d schema.Dialect, call sqlparse.Call) (function, error) {
+func (f *functions) find(ctx context.Context, c *conn, call sqlparse.Call) (function, error) {
+	d := c.res.cfg.Dialect
 	f.mu.Lock()
 	known, found := f.known[call]
 	f.mu.Unlock()
 	if found && time.Since(known.readAt) < functionsLive {
 		return known, nil
 	}
-	stored, err := meta.Functions(ctx, s, d, call.Schema, call.Name)
+	stored, err := meta.Functions(ctx, catalogue{c}, d, call.Schema, call.Name)
 	if err != nil {
 		return function{}, err
 	}
 	read := function{readAt: time.Now()}
 	for _, one := range stored {
 		writes, calls := sqlparse.Body(d, one.Body)
-		read.writes, read.hidden = read.writes || writes || one.Writes, read.hidden || one.Hidden
+		if one.Hidden && !one.Writes {
+			if writes, err = c.hiddenWrites(ctx, call); err != nil {
+				return function{}, sqlparse.Refuse("the database does not show the function's text to this user, "+
+					"and did not say whether it changes rows ("+err.Error()+")", harmlessFunction(d))
+			}
+		}
+		read.writes = read.writes || writes || one.Writes
 		read.calls = append(read.calls, calls...)
 	}
 	f.mu.Lock()
@@ -124,4 +131,33 @@ func (f *functions) find(ctx context.Context, s meta.Queryer, d schema.Dialect, 
 	}
 	f.known[call] = read
 	return read, nil
+}
+
+// hiddenWrites reports whether a MySQL function whose text is hidden may change rows. Before a statement runs, the server
+// opens all tables that its functions, and the routines that these call, could use. A read-only transaction fails if one
+// is opened for writing. The function itself does not run.
+func (c *conn) hiddenWrites(ctx context.Context, call sqlparse.Call) (bool, error) {
+	rows, err := catalogue{c}.Query(ctx, `SELECT specific_schema FROM information_schema.parameters
+		WHERE routine_type = 'FUNCTION' AND specific_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND specific_name = ?`,
+		call.Schema, call.Name)
+	if err != nil || len(rows) == 0 { // there is a row for the result, and one for each parameter
+		return true, err
+	}
+	name := schema.MySQL.QuoteTable(text(rows[0][0]), call.Name)
+	args := strings.Join(slices.Repeat([]string{"NULL"}, len(rows)-1), ", ")
+	ctx, cancel := context.WithTimeout(ctx, probeWait)
+	defer cancel()
+	s, done, err := borrow(ctx, cmp.Or(c.res.schemas, c.res.pool))
+	if err != nil {
+		return true, err
+	}
+	defer done()
+	defer s.drop() // which ends the transaction
+	if _, err = s.Exec(ctx, "START TRANSACTION READ ONLY"); err == nil {
+		_, err = s.Query(ctx, "SELECT "+name+"("+args+") FROM DUAL WHERE FALSE")
+	}
+	if wrap.ReadOnly(err) {
+		return true, nil
+	}
+	return false, err
 }

@@ -87,3 +87,42 @@ func TestFunctionsThatGiveOutNumbers(t *testing.T) {
 		require.Equal(t, "7\n", e.dump("SELECT id FROM last"))
 	})
 }
+
+// The functions belong to another user and declare nothing, so that only the server knows which of them write.
+func TestFunctionsWithAHiddenText(t *testing.T) {
+	ddl := []string{
+		"CREATE TABLE account (id INT PRIMARY KEY, n INT)", "INSERT INTO account VALUES (1, 100)",
+		"CREATE TABLE trail (n INT)", "CREATE TABLE loose (n INT) ENGINE = MyISAM",
+		"CREATE FUNCTION fee(x INT) RETURNS INT RETURN x * 2",
+		"CREATE FUNCTION entries() RETURNS INT RETURN (SELECT COUNT(*) FROM trail)",
+		"CREATE FUNCTION seldom(x INT) RETURNS INT BEGIN IF x = 5 THEN INSERT INTO trail VALUES (x); END IF; RETURN x; END",
+		"CREATE FUNCTION nested(x INT) RETURNS INT RETURN seldom(x)",
+		"CREATE PROCEDURE note() INSERT INTO loose VALUES (1)",
+		"CREATE FUNCTION calling(x INT) RETURNS INT BEGIN CALL note(); RETURN x; END",
+		"CREATE FUNCTION joining(x INT) RETURNS INT BEGIN UPDATE trail, loose SET trail.n = x; RETURN x; END",
+		"CREATE FUNCTION purging(x INT) RETURNS INT BEGIN DELETE trail FROM trail, loose; RETURN x; END",
+		"CREATE FUNCTION quiet(x INT) RETURNS INT BEGIN DECLARE CONTINUE HANDLER FOR SQLEXCEPTION DO 0; DELETE FROM trail; RETURN x; END",
+		"CREATE VIEW noted AS SELECT seldom(5) AS n", "CREATE VIEW entry AS SELECT n FROM trail",
+		"CREATE FUNCTION viewing(x INT) RETURNS INT RETURN (SELECT n FROM noted)",
+		"CREATE FUNCTION through(x INT) RETURNS INT BEGIN UPDATE entry SET n = x; RETURN x; END",
+	}
+	onMySQL(t, settings{newest: true}, ddl, func(t *testing.T, e *env) {
+		limited := e.as("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER")
+		ctx, x := limited.global()
+		tx, err := limited.db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		defer tx.Rollback()
+		for _, name := range []string{"seldom", "nested", "calling", "joining", "purging", "quiet", "viewing", "through"} {
+			_, err := tx.Exec("UPDATE account SET n = n - " + name + "(5)")
+			assert.ErrorIs(t, err, sqlparse.ErrUnsupported, name)
+			assert.ErrorContains(t, err, "the function "+name+" may change rows")
+		}
+		_, err = tx.Exec("UPDATE account SET n = n - fee(5)")
+		require.NoError(t, err)
+		require.NoError(t, tx.Commit())
+		limited.exec(ctx, "UPDATE account SET n = n - fee(5) - entries()")
+		require.Equal(t, "80\n", e.dump("SELECT n FROM account"))
+		limited.tc.rollback(x)
+		require.Equal(t, "100\n", e.dump("SELECT n FROM account UNION SELECT n FROM trail UNION SELECT n FROM loose"))
+	})
+}

@@ -155,7 +155,7 @@ func (t *localTx) seeWhatChanged(ctx context.Context, table *schema.Table, e und
 	if err != nil || affected <= int64(changed) {
 		return err
 	}
-	if found, err := t.conn.res.countsFound(ctx); err != nil || found {
+	if found, err := t.countsFoundIn(ctx, table, e.After); err != nil || found {
 		return err
 	}
 	return fmt.Errorf("%w: table %s: %d rows changed, %d of the imaged ones did", ErrRowsMoved, table.Name, affected, changed)

@@ -63,6 +63,8 @@ type Resource struct {
 	mayUndo atomic.Bool
 	// counts is what connections to MySQL count of an UPDATE: countsChanged or countsFound.
 	counts atomic.Uint32
+	// dsnCounts is what the DSN asks them to count, 0 if the DSN is not known.
+	dsnCounts uint32
 	// users is the application's pool, nil if it is not known.
 	users atomic.Pointer[sql.DB]
 }
@@ -109,6 +111,9 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		codec: undo.Codec{Zone: cfg.JavaZone, Dialect: cfg.Dialect, Package: cfg.JavaPackage}}
 	if r.compressor, err = compress.ByName(cfg.UndoCompressor); err != nil {
 		return nil, fmt.Errorf("datasource: UndoCompressor: %w", err)
+	}
+	if c, ok := inner.(mysqlConnector); ok {
+		r.dsnCounts = c.counts
 	}
 	setup := r.db.restoring // without awaitOthers: a migration that others have committed may wait for the transaction that asks for schemas
 	r.pool = sql.OpenDB(phaseTwoConnector{inner, &r.db.restoring})
@@ -182,18 +187,32 @@ func (c *Connector) UsedBy(db *sql.DB) { c.res.users.Store(db) }
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
 // Close ends phase two here and closes its connections, and with them the
-// wrapped connector. Orders that come later are for other processes.
+// wrapped connector. Orders that come later are for other processes. It returns within
+// seconds even if the database is blocked.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)
-		c.res.deleter.close()
-		c.res.rollbacks.close()
-		if c.res.schemas != nil {
-			c.closeErr = c.res.schemas.Close()
+		done := make(chan error, 1)
+		go func() { done <- c.res.close() }()
+		select {
+		case c.closeErr = <-done:
+		case <-time.After(closeWait): // not every wait can be cancelled: SQLite's busy_timeout, for one
+			c.res.cfg.Log.Warn("the database does not answer; the connections of phase two close in the background",
+				"resource", protocol.HideCredentials(c.res.id))
 		}
-		c.closeErr = errors.Join(c.closeErr, c.res.pool.Close())
 	})
 	return c.closeErr
+}
+
+func (r *Resource) close() (err error) {
+	var deleting sync.WaitGroup
+	deleting.Go(r.deleter.close) // it may hang, and rollbacks must be cancelled all the same
+	r.rollbacks.close()
+	deleting.Wait()
+	if r.schemas != nil {
+		err = r.schemas.Close()
+	}
+	return errors.Join(err, r.pool.Close())
 }
 
 // remedy says how to make the tables.

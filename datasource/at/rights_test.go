@@ -28,6 +28,17 @@ func (e *env) as(grants ...string) *env {
 // user makes the user of as.
 func (e *env) user(grants ...string) driver.Connector {
 	e.t.Helper()
+	user := e.createUser(grants...)
+	if e.dialect == schema.PostgreSQL {
+		return roleConnector{e.inner, user}
+	}
+	connector, err := mysql.NewConnector(e.login(user))
+	require.NoError(e.t, err)
+	return connector
+}
+
+func (e *env) createUser(grants ...string) string {
+	e.t.Helper()
 	user := "u" + strings.ToLower(rand.Text()[:12])
 	name := "'" + user + "'@'%'"
 	create, drop := "CREATE USER "+name+" IDENTIFIED BY 'secret'", "DROP USER "+name
@@ -40,16 +51,16 @@ func (e *env) user(grants ...string) driver.Connector {
 	for _, grant := range grants {
 		e.run(strings.ReplaceAll(grant, "USER", name))
 	}
-	if e.dialect == schema.PostgreSQL {
-		return roleConnector{e.inner, user}
-	}
+	return user
+}
+
+// login returns the settings with which a user of createUser connects to MySQL.
+func (e *env) login(user string) *mysql.Config {
 	cfg := mysql.NewConfig()
 	cfg.User, cfg.Passwd, cfg.Net = user, "secret", "tcp"
 	cfg.Addr = "127.0.0.1:" + strings.TrimSpace(e.dump("SELECT @@port"))
 	cfg.DBName = strings.TrimSpace(e.dump("SELECT DATABASE()"))
-	connector, err := mysql.NewConnector(cfg)
-	require.NoError(e.t, err)
-	return connector
+	return cfg
 }
 
 // roleConnector makes a superuser's connections those of a role.

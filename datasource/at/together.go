@@ -23,12 +23,17 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	cfg = cfg.Clone()
 	cfg.MultiStatements = true
 	inner, err := mysql.NewConnector(cfg)
-	return mysqlConnector{inner, allowed, cfg.InterpolateParams}, err
+	counts := uint32(countsChanged)
+	if cfg.ClientFoundRows {
+		counts = countsFound
+	}
+	return mysqlConnector{inner, allowed, cfg.InterpolateParams, counts}, err
 }
 
 type mysqlConnector struct {
 	driver.Connector
 	scripts, interpolates bool
+	counts                uint32
 }
 
 func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
