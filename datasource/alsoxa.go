@@ -85,13 +85,38 @@ type bothConn struct {
 	// is; inTx tells that one under AT is.
 	branch wrap.Conn
 	inTx   bool
+	// joinable is the open local transaction while its first statement can still choose the mode; opts are its options.
+	joinable *watchedTx
+	opts     driver.TxOptions
 }
 
 // elsewhere tells work that does not belong on the connection under AT.
 func (c *bothConn) elsewhere(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
 
+// join is called before a statement. If that is the first of a local transaction that was begun outside of global ones,
+// and has WithXA, an XA branch takes the place of the empty transaction. AT joins by itself.
+func (c *bothConn) join(ctx context.Context) error {
+	tx := c.joinable
+	c.joinable = nil
+	if tx == nil || !underXA(ctx) {
+		return nil
+	}
+	c.inTx = false
+	branch, err := c.BeginTx(context.WithoutCancel(ctx), c.opts) // ctx may end before the commit
+	if err != nil {
+		c.inTx, c.joinable = true, tx
+		return err
+	}
+	_ = tx.Tx.Rollback() // on failure the connection leaves the pool
+	*tx = *branch.(*watchedTx)
+	return nil
+}
+
 // route finds the connection for work with ctx. done is to be called when the work is.
 func (c *bothConn) route(ctx context.Context) (conn wrap.Conn, done func() error, err error) {
+	if err := c.join(ctx); err != nil {
+		return nil, nil, err
+	}
 	kept := func() error { return nil }
 	switch {
 	case c.branch != nil:
@@ -109,6 +134,7 @@ func (c *bothConn) route(ctx context.Context) (conn wrap.Conn, done func() error
 }
 
 func (c *bothConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	c.joinable = nil
 	conn, done, err := c.route(ctx)
 	if err != nil {
 		return nil, err
@@ -122,22 +148,26 @@ func (c *bothConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.T
 	} else {
 		c.branch = conn
 	}
-	return bothTx{tx, func() error { c.branch, c.inTx = nil, false; return done() }}, nil
+	watched := &watchedTx{tx, func() error { c.branch, c.inTx, c.joinable = nil, false, nil; return done() }}
+	if xid.Owner(ctx) == "" {
+		c.joinable, c.opts = watched, opts
+	}
+	return watched, nil
 }
 
-// bothTx is a local transaction in either mode.
-type bothTx struct {
+// watchedTx is a local transaction that calls over when it has ended.
+type watchedTx struct {
 	driver.Tx
 	over func() error
 }
 
-func (t bothTx) Commit() error {
+func (t watchedTx) Commit() error {
 	err := t.Tx.Commit()
 	_ = t.over() // what is prepared is the database's
 	return err
 }
 
-func (t bothTx) Rollback() error { return wrap.Also(t.Tx.Rollback(), t.over()) }
+func (t watchedTx) Rollback() error { return wrap.Also(t.Tx.Rollback(), t.over()) }
 
 func (c *bothConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	conn, done, err := c.route(ctx)
@@ -172,6 +202,11 @@ func keep(rows driver.Rows, done func() error) (driver.Rows, error) {
 }
 
 func (c *bothConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	if wrap.XID(ctx) != "" {
+		if err := c.join(ctx); err != nil {
+			return nil, err
+		}
+	}
 	s := &bothStmt{conn: c, query: query}
 	if c.branch != nil { // the session under AT does not see the branch's tables, and would wait for its locks
 		return s, nil
@@ -259,6 +294,7 @@ func (s *bothStmt) CheckNamedValue(v *driver.NamedValue) error {
 
 func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
 	if !s.conn.elsewhere(ctx) {
+		s.conn.joinable = nil
 		if err := s.underAT(ctx); err != nil {
 			return nil, err
 		}
@@ -275,6 +311,7 @@ func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (d
 
 func (s *bothStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
 	if !s.conn.elsewhere(ctx) {
+		s.conn.joinable = nil
 		if err := s.underAT(ctx); err != nil {
 			return nil, err
 		}

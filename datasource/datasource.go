@@ -17,6 +17,7 @@
 package datasource
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
@@ -128,6 +129,11 @@ type Config struct {
 	// may be opened in both modes.
 	Mode Mode
 
+	// Strict logs or refuses writes whose context carries neither a global transaction nor
+	// AllowLocal, in any mode. It finds calls that have lost their context. StrictLog writes
+	// to Log, or without one to slog.Default. Default StrictOff.
+	Strict Strictness
+
 	// AlsoXA (AT) lets single local transactions be branches under XA: see WithXA. The
 	// database must be able to prepare transactions, or Open fails.
 	AlsoXA bool
@@ -197,6 +203,9 @@ func Open(ctx context.Context, c rm.Coordinator, cfg Config) (*sql.DB, error) {
 		return nil, err
 	}
 	db := sql.OpenDB(connector)
+	if strict, ok := connector.(*strictConnector); ok {
+		connector = strict.Connector
+	}
 	if c, ok := connector.(interface{ UsedBy(*sql.DB) }); ok {
 		c.UsedBy(db)
 	}
@@ -218,6 +227,9 @@ func (cfg Config) connector() (driver.Connector, error) {
 }
 
 func (cfg Config) connectorFor(d driver.Driver, dsn string) (driver.Connector, error) {
+	if registered, ok := d.(*registeredDriver); ok { // the caller wraps it, and once is enough
+		return cfg.connectorFor(registered.driver, dsn)
+	}
 	if _, ok := d.(*mysql.MySQLDriver); ok && cfg.Mode == AT && !strings.Contains(dsn, "multiStatements=false") {
 		parsed, err := mysql.ParseDSN(dsn)
 		if err != nil {
@@ -249,14 +261,29 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	if cfg.Mode != AT && (cfg.GlobalLocks || cfg.AlsoXA) {
 		return nil, errors.New("datasource: GlobalLocks and AlsoXA are for the mode AT: leave them out, or set Config.Mode to AT")
 	}
+	if cfg.Strict > StrictRefuse {
+		return nil, fmt.Errorf("datasource: Config.Strict is %d: set StrictOff, StrictLog or StrictRefuse", cfg.Strict)
+	}
+	cfg.Dialect, cfg.ResourceID = dialect, id
+	connector, err := cfg.openMode(ctx, c, inner)
+	if err != nil || cfg.Strict == StrictOff {
+		return connector, err
+	}
+	return &strictConnector{
+		Connector: connector, dialect: dialect, refuses: cfg.Strict == StrictRefuse, log: cmp.Or(cfg.Log, slog.Default()),
+	}, nil
+}
+
+// openMode opens the connector of Config.Mode. Dialect and ResourceID have their defaults by now.
+func (cfg Config) openMode(ctx context.Context, c rm.Coordinator, inner driver.Connector) (driver.Connector, error) {
 	forAT := at.Config{
-		Dialect: dialect, Coordinator: c, ResourceID: id, LockWait: cfg.LockWait, HoldWait: cfg.HoldWait,
+		Dialect: cfg.Dialect, Coordinator: c, ResourceID: cfg.ResourceID, LockWait: cfg.LockWait, HoldWait: cfg.HoldWait,
 		LockPoll: cfg.LockPoll, BusyWait: cfg.BusyWait, Log: cfg.Log, JavaZone: cfg.JavaZone, JavaPackage: cfg.JavaPackage,
 		SeataGo: cfg.SeataGo, GlobalLocks: cfg.GlobalLocks,
 		UndoCompressor: cfg.UndoCompressor, UndoThreshold: cfg.UndoThreshold,
 	}
 	forXA := xa.Config{
-		Dialect: dialect, Coordinator: c, ResourceID: id,
+		Dialect: cfg.Dialect, Coordinator: c, ResourceID: cfg.ResourceID,
 		BranchTimeout: cfg.BranchTimeout, Hold: cfg.HoldPrepared, Log: cfg.Log,
 	}
 	switch {
@@ -276,41 +303,6 @@ func opened[C driver.Connector](connector C, err error) (driver.Connector, error
 		return nil, err
 	}
 	return connector, nil
-}
-
-// Register makes Config.Mode around d available as sql.Open(name, dsn), for programs
-// whose framework opens the database itself. Call it once: like sql.Register,
-// it panics when the name is taken. Each sql.Open with a new DSN registers a
-// resource.
-func Register(c rm.Coordinator, name string, d driver.Driver, cfg Config) {
-	sql.Register(name, &wrapped{driver: d, coordinator: c, cfg: cfg})
-}
-
-// wrapped is a driver whose connectors take part in global transactions.
-type wrapped struct {
-	driver      driver.Driver
-	coordinator rm.Coordinator
-	cfg         Config
-}
-
-// registerWait bounds the registration in sql.Open, which has no context.
-const registerWait = 30 * time.Second
-
-func (w *wrapped) OpenConnector(dsn string) (driver.Connector, error) {
-	inner, err := w.cfg.connectorFor(w.driver, dsn)
-	if err != nil {
-		return nil, err
-	}
-	cfg := w.cfg
-	cfg.DSN = dsn
-	ctx, cancel := context.WithTimeout(context.Background(), registerWait)
-	defer cancel()
-	return Wrap(ctx, w.coordinator, inner, cfg)
-}
-
-// Open is not used: database/sql prefers OpenConnector.
-func (w *wrapped) Open(string) (driver.Conn, error) {
-	return nil, errors.New("open the database with sql.Open")
 }
 
 // database is the dialect and the resource id; "" stands for the id that is made

@@ -45,7 +45,7 @@ type conn struct {
 	broken bool
 }
 
-// Begin is for callers without a context: outside any global transaction.
+// Begin is for callers without a context; see join.
 func (c *conn) Begin() (driver.Tx, error) {
 	return c.BeginTx(context.Background(), driver.TxOptions{})
 }
@@ -57,10 +57,12 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if c.tx != nil && (c.tx.xid != "" || global != "") {
 		return nil, wrap.ErrWithin
 	}
+	nested := c.tx != nil
 	tx, err := c.begin(ctx, global, opts)
 	if err != nil {
 		return nil, err
 	}
+	tx.joinable = tx.belongsTo == "" && !nested
 	// driver.Tx has no context; database/sql means that of BeginTx.
 	return boundTx{commit: func() error { return tx.commitExplicit(ctx) }, rollback: tx.rollbackExplicit}, nil
 }
@@ -186,6 +188,7 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (prepared drive
 
 // judge is global for a text that is about to be executed.
 func (c *conn) judge(ctx context.Context, query string) (string, error) {
+	defer c.use()
 	c.quotes.follow(query)
 	c.statements.follow(query)
 	c.names.follow(query)
@@ -384,7 +387,7 @@ func (c *conn) bindXID(v *driver.NamedValue) bool {
 	if c.tx != nil && c.tx.xid != locksOnly {
 		bound = c.tx.xid
 	}
-	return wrap.BindXID(v, c.tx != nil, bound)
+	return wrap.BindXID(v, c.tx != nil && !c.tx.joinable, bound)
 }
 
 // CheckNamedValue lets the driver convert an argument.

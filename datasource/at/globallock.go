@@ -75,6 +75,9 @@ func (c *conn) global(ctx context.Context) (string, error) {
 
 // protection is global for a text. A migration outside of a global transaction needs none.
 func (c *conn) protection(ctx context.Context, query string) (string, error) {
+	if err := c.join(ctx); err != nil {
+		return "", err
+	}
 	global, err := c.global(ctx)
 	if global == locksOnly && !leavesSession(query) && c.changesSchema(query) {
 		return "", nil

@@ -160,11 +160,15 @@ func TestScopesOfLocalTransactions(t *testing.T) {
 
 	tx, err := e.db.BeginTx(t.Context(), nil)
 	require.NoError(t, err)
+	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
+	require.NoError(t, err)
 	_, err = tx.ExecContext(respecting, "UPDATE stock SET n = 0 WHERE id = 1")
 	require.ErrorIs(t, err, at.ErrMismatch, "its COMMIT would check nothing")
 	require.NoError(t, tx.Rollback())
 
 	tx, err = e.db.BeginTx(respecting, nil)
+	require.NoError(t, err)
+	_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
 	require.NoError(t, err)
 	_, err = tx.ExecContext(global, "UPDATE stock SET n = 0 WHERE id = 1")
 	require.ErrorIs(t, err, at.ErrMismatch)

@@ -10,6 +10,7 @@ import (
 // image covers it, so it is refused inside of a global transaction.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) (err error) {
 	defer c.explain(ctx, &err)
+	defer c.use()
 	global, err := c.global(ctx)
 	if err != nil {
 		return err

@@ -302,6 +302,8 @@ func TestALocalTransactionBelongsToOneGlobalTransaction(t *testing.T) {
 		other, _ := e.global()
 		tx, err := e.db.Begin()
 		require.NoError(t, err)
+		_, err = tx.Exec("UPDATE stock SET n = 1 WHERE id = 2") // after which it cannot join
+		require.NoError(t, err)
 		_, err = tx.ExecContext(ctx, "UPDATE stock SET n = 0")
 		require.ErrorIs(t, err, at.ErrMismatch, "begun outside")
 		_, err = tx.PrepareContext(ctx, "UPDATE stock SET n = 0")

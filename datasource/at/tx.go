@@ -33,12 +33,15 @@ type localTx struct {
 	key string
 	// alone: the transaction is there for one statement only.
 	alone bool
+	// joinable: it was begun outside of global transactions, and has run no statement.
+	joinable bool
 	// op is what the global commit waits for, from the first write of an explicit transaction on.
 	op *inflight.Op
 	// wait is how long the coordinator may keep a request for global locks.
 	wait time.Duration
 	// isolation is what the application asked for, 0 for the session's own.
 	isolation driver.IsolationLevel
+	readOnly  bool
 	entries   []undo.Entry
 	locks     image.Locks
 	// recorded is a length that the undo record has at least.
@@ -80,14 +83,10 @@ func (c *conn) transaction(ctx context.Context, global string) *localTx {
 
 func (c *conn) begin(ctx context.Context, global string, opts driver.TxOptions) (*localTx, error) {
 	tx := c.transaction(ctx, global)
-	tx.isolation = opts.Isolation
+	tx.isolation, tx.readOnly = opts.Isolation, opts.ReadOnly
 	var err error
 	if global != "" && c.res.cfg.Dialect == schema.SQLite && !opts.ReadOnly {
-		tx.inner = sqliteTx{c.res, driverSession{c}}
-		err = c.res.awaitFile(ctx, func() error {
-			_, err := tx.session().Exec(ctx, c.res.db.begin)
-			return err
-		})
+		err = tx.beginImmediate(ctx)
 	} else {
 		tx.inner, err = wrap.Begin(ctx, c.inner, opts)
 	}
@@ -96,6 +95,16 @@ func (c *conn) begin(ctx context.Context, global string, opts driver.TxOptions) 
 	}
 	c.tx = tx
 	return tx, nil
+}
+
+// beginImmediate begins a transaction of SQLite that will write.
+func (t *localTx) beginImmediate(ctx context.Context) error {
+	r := t.conn.res
+	t.inner = sqliteTx{r, t.session()}
+	return r.awaitFile(ctx, func() error {
+		_, err := t.session().Exec(ctx, r.db.begin)
+		return err
+	})
 }
 
 func (t *localTx) session() session { return driverSession{t.conn} }

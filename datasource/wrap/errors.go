@@ -52,7 +52,7 @@ func Global(ctx context.Context, open bool, bound string) (string, error) {
 	case x == "":
 		return bound, nil
 	case bound == "":
-		return "", fmt.Errorf("%w: it was begun outside of %s; pass the context to BeginTx too", ErrMismatch, x)
+		return "", fmt.Errorf("%w: it was begun outside of %s; pass the context to BeginTx too, or to its first statement", ErrMismatch, x)
 	}
 	return "", fmt.Errorf("%w: it was begun in %s, the context carries %s", ErrMismatch, bound, x)
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/promtext"
 	"github.com/qiao-tx/qiao/internal/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -59,6 +60,9 @@ func New(t *testing.T) *Environment {
 
 // TM is the transaction manager.
 func (e *Environment) TM() *tm.Manager { return e.client.TM() }
+
+// RM is what data sources register with.
+func (e *Environment) RM() rm.Coordinator { return e.client.RM() }
 
 // Run runs a function in a global transaction, waits until nothing more happens to it, and
 // wants no lock and no undo record to be left.

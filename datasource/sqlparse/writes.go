@@ -1,0 +1,35 @@
+package sqlparse
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+var anyWriteWord = regexp.MustCompile(`(?i)\b(` + strings.Join(writeWords, "|") + `)\b`)
+
+// Writes reports whether a text may change rows, as far as its keywords show. DDL does not count, nor does what
+// stored functions do.
+func Writes(d schema.Dialect, sql string) bool {
+	verbs, err := Verbs(d, sql)
+	if err != nil {
+		return anyWriteWord.MatchString(sql)
+	}
+	for _, verb := range verbs {
+		switch word, rest, _ := strings.Cut(verb, " "); {
+		case slices.Contains(writeWords, word), word == "LOAD", word == "COPY":
+			return true
+		case word == "CREATE" && !strings.Contains(rest, "TABLE"):
+			return false // the following statements may be the body of a trigger or routine
+		case word == "DO" && anyWriteWord.MatchString(sql):
+			return true
+		case word == "WITH":
+			if writes, _ := Body(d, sql); writes {
+				return true
+			}
+		}
+	}
+	return false
+}

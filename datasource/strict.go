@@ -1,0 +1,172 @@
+package datasource
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"sync"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Strictness is what a data source does about a write that has neither a global transaction nor AllowLocal.
+type Strictness uint8
+
+// Values of Config.Strict.
+const (
+	// StrictOff runs the write.
+	StrictOff Strictness = iota
+	// StrictLog runs the write, and logs a warning once for each call site.
+	StrictLog
+	// StrictRefuse fails the write with ErrLocalWrite.
+	StrictRefuse
+)
+
+// ErrLocalWrite means that StrictRefuse kept a statement from running. The error names the caller's file and line.
+var ErrLocalWrite = errors.New("a write outside of any global transaction")
+
+const strictRemedy = "pass the transaction's context (in GORM, with WithContext), " +
+	"or one from datasource.AllowLocal if the write is meant to be local"
+
+// AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Give it to BeginTx,
+// or to a single statement. If ctx carries a global transaction, the writes still belong to that.
+func AllowLocal(ctx context.Context) context.Context {
+	if deliberate(ctx) {
+		return ctx
+	}
+	return xid.NewContext(ctx, "")
+}
+
+// deliberate reports whether ctx was put into a global transaction, or explicitly outside of one, as by AllowLocal,
+// tm.Suspend, phase two of TCC and the steps of sagas.
+func deliberate(ctx context.Context) bool { return ctx.Value(xid.ContextKey) != nil }
+
+// strictConnector checks the writes of a connector of any mode.
+type strictConnector struct {
+	driver.Connector
+	dialect Dialect
+	refuses bool
+	log     *slog.Logger
+	logged  sync.Map // call sites
+}
+
+func (s *strictConnector) Close() error { return s.Connector.(io.Closer).Close() }
+
+func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
+	inner, err := s.Connector.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return wrap.ConnAlike(&strictConn{Conn: inner.(wrap.Conn), connector: s}, inner), nil
+}
+
+// report logs or refuses the local write that the calling goroutine is about to make.
+func (s *strictConnector) report(ctx context.Context) error {
+	site, own := callSite()
+	if own {
+		return nil
+	}
+	if s.refuses {
+		return fmt.Errorf("%w at %s: %s", ErrLocalWrite, site, strictRemedy)
+	}
+	if _, known := s.logged.LoadOrStore(site, true); !known {
+		s.log.WarnContext(ctx, ErrLocalWrite.Error(), "caller", site, "remedy", strictRemedy)
+	}
+	return nil
+}
+
+type strictConn struct {
+	wrap.Conn
+	connector *strictConnector
+	// joinable: a local transaction is open and has run nothing. covered: all its statements are accepted.
+	joinable, covered bool
+}
+
+// join follows a local transaction that joins the global transaction of ctx.
+func (c *strictConn) join(ctx context.Context) {
+	c.covered = c.covered || c.joinable && wrap.XID(ctx) != ""
+}
+
+func (c *strictConn) check(ctx context.Context, query string) error {
+	c.join(ctx)
+	if !c.covered && !deliberate(ctx) && sqlparse.Writes(c.connector.dialect, query) {
+		if err := c.connector.report(ctx); err != nil {
+			return err
+		}
+	}
+	c.joinable = false
+	return nil
+}
+
+func (c *strictConn) Begin() (driver.Tx, error) {
+	return c.BeginTx(context.Background(), driver.TxOptions{})
+}
+
+func (c *strictConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	tx, err := c.Conn.BeginTx(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	c.joinable, c.covered = true, deliberate(ctx)
+	return &watchedTx{tx, func() error { c.joinable, c.covered = false, false; return nil }}, nil
+}
+
+func (c *strictConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	if err := c.check(ctx, query); err != nil {
+		return nil, err
+	}
+	return wrap.ExecText(ctx, c.Conn, query, args)
+}
+
+func (c *strictConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	if err := c.check(ctx, query); err != nil {
+		return nil, err
+	}
+	return wrap.QueryText(ctx, c.Conn, query, args)
+}
+
+func (c *strictConn) Prepare(query string) (driver.Stmt, error) {
+	return c.PrepareContext(context.Background(), query)
+}
+
+func (c *strictConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	inner, err := c.Conn.PrepareContext(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	c.join(ctx)
+	return wrap.StmtAlike(&strictStmt{inner.(wrap.Stmt), c, query}, inner), nil
+}
+
+type strictStmt struct {
+	wrap.Stmt
+	conn  *strictConn
+	query string
+}
+
+func (s *strictStmt) Exec(args []driver.Value) (driver.Result, error) {
+	return s.ExecContext(context.Background(), wrap.Ordinals(args))
+}
+
+func (s *strictStmt) Query(args []driver.Value) (driver.Rows, error) {
+	return s.QueryContext(context.Background(), wrap.Ordinals(args))
+}
+
+func (s *strictStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	if err := s.conn.check(ctx, s.query); err != nil {
+		return nil, err
+	}
+	return s.Stmt.ExecContext(ctx, args)
+}
+
+func (s *strictStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	if err := s.conn.check(ctx, s.query); err != nil {
+		return nil, err
+	}
+	return s.Stmt.QueryContext(ctx, args)
+}
