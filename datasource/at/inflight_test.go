@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
@@ -27,9 +28,7 @@ func (e *env) tracked() (context.Context, *inflight.Group) {
 // seal returns the failure of an awaited write. No write may be running.
 func (e *env) seal(group *inflight.Group) error {
 	e.t.Helper()
-	ctx, cancel := context.WithCancel(e.t.Context())
-	cancel()
-	failures, err := group.Seal(ctx)
+	failures, err := group.Seal(e.t.Context(), time.Now())
 	require.NoError(e.t, err)
 	return failures.Write
 }

@@ -26,7 +26,7 @@ func Open(db *sql.DB, driver, dsn string) (*xorm.Engine, error) {
 }
 
 // Transaction is engine.Transaction with a context: xorm's own begins the local transaction
-// without one, outside of the global transaction.
+// without one.
 func Transaction(ctx context.Context, engine *xorm.Engine, do func(*xorm.Session) error) error {
 	session := engine.NewSession().Context(ctx)
 	defer session.Close() // rolls back what Commit did not end
