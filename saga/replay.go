@@ -41,9 +41,7 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)
 		default:
-			if err = e.states.Able(ctx, d); err != nil {
-				err = fmt.Errorf("saga %s: %w", id, err)
-			}
+			err = e.states.Check(ctx, log, d)
 		}
 		checked++
 		failures = append(failures, err)

@@ -82,7 +82,7 @@ func New(cfg Config) (*Invoker, error) {
 func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	connection := i.connections[r.Service]
 	if connection == nil {
-		return nil, wrong(fmt.Errorf("service %q: no connection; add it to grpcservice.Config.Connections", r.Service))
+		return nil, wrong(fmt.Errorf("%w %q: no connection; add it to grpcservice.Config.Connections", saga.ErrNoService, r.Service))
 	}
 	var request any = map[string]any{}
 	if len(r.Input) > 0 && r.Input[0] != nil {
@@ -104,7 +104,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	}
 	m := service.Methods().ByName(protoreflect.Name(r.Method))
 	if m == nil || m.IsStreamingClient() || m.IsStreamingServer() {
-		return nil, wrong(fmt.Errorf("service %q has no unary method %q", r.Service, r.Method))
+		return nil, wrong(fmt.Errorf("%w: service %q has no unary method %q", saga.ErrNoService, r.Service, r.Method))
 	}
 	return i.callProto(ctx, connection, method, m, text, withTexts(ctx, r.Input))
 }

@@ -141,7 +141,7 @@ func (i *Invoker) request(ctx context.Context, r saga.Request) (*http.Request, e
 	}
 	target, err := url.Parse(base)
 	if err != nil || target.Scheme != "http" && target.Scheme != "https" || target.Host == "" {
-		return nil, fmt.Errorf("service %q: want an http or https URL, or a name in httpservice.Config.Services", r.Service)
+		return nil, fmt.Errorf("%w %q: want an http or https URL, or a name in httpservice.Config.Services", saga.ErrNoService, r.Service)
 	}
 	method, path := http.MethodPost, r.Method
 	if verb, rest, found := strings.Cut(r.Method, " "); found {

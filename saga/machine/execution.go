@@ -52,6 +52,7 @@ const (
 	VarSubChanged    = "_sub_statemachine_has_changed_data_" // ours
 	VarLoopResult    = "loopResult"
 	VarElements      = "_loop_elements_"   // ours: by row
+	VarFields        = "_service_fields_"  // ours: in StartParams only, for saga/states
 	varUnfinished    = "_loop_unfinished_" // ours: the name of its state
 	varInstances     = "nrOfInstances"
 	varActive        = "nrOfActiveInstances"

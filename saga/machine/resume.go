@@ -31,6 +31,7 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	}
 	if len(log.Instance.EndParams) > 0 {
 		x.vars, x.snapshot = withoutNull(fromtext.Join(log.Instance.EndParams, log.Instance.EndText)), true
+		delete(x.vars, VarFields) // other engines take it for a variable
 		x.catchUp()
 		return x, nil
 	}
@@ -40,6 +41,7 @@ func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 // replay computes the variables from the parameters and the outputs in the log.
 func (x *Execution) replay() error {
 	x.vars = withoutNull(fromtext.Join(x.Instance.StartParams, x.Instance.StartText))
+	delete(x.vars, VarFields)
 	if x.Instance.BusinessKey != "" {
 		x.vars[VarBusinessKey] = x.Instance.BusinessKey
 	}

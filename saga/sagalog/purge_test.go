@@ -75,7 +75,10 @@ func TestPurgeGrowsLinearly(t *testing.T) {
 	for kind, analyze := range map[string]string{"sqlite": "ANALYZE", "postgresql": "ANALYZE", "mariadb": analyze, "mysql": analyze} {
 		for _, statistics := range []bool{false, true} {
 			t.Run(fmt.Sprint(kind, " statistics=", statistics), func(t *testing.T) {
-				const n = 3000
+				n := 3000
+				if kind == "mariadb" {
+					n = 6000 // a scan for each batch shows only from here on
+				}
 				db := databases()[kind](t)
 				s := join(t, sagalog.Config{DB: db, Lease: time.Hour})
 				db.SetMaxOpenConns(1) // the writer has nothing to do

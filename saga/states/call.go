@@ -17,17 +17,22 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// ended is how a call ended. With an outage of the log that is not known.
+// ended is how a call ended. With stop that is not known: the log has an outage, or this process cannot make the call.
 type ended struct {
 	machine.Result
-	outage error
+	stop error
 }
 
-// stopsFor tells whether an error is an outage of the log, from which the saga goes on later. One that is not in the log has no later.
-func (t *tasks) stopsFor(err error) bool { return t.x.Machine().Persist && driver.IsOutage(err) }
+// stopsFor reports whether an error stops the saga, to go on later or on another node. One that is not in the log has no later.
+func (t *tasks) stopsFor(err error) bool {
+	return t.x.Machine().Persist && (driver.IsOutage(err) || errors.As(err, new(refusal)))
+}
 
 // call makes a call and returns its result.
 func (t *tasks) call(ctx context.Context, c machine.Call) ended {
+	if err := t.check(c); err != nil {
+		return ended{stop: err}
+	}
 	result := machine.Result{Row: c.Row}
 	var output, view any
 	var err error
@@ -41,6 +46,9 @@ func (t *tasks) call(ctx context.Context, c machine.Call) ended {
 		output, view = fromtext.Split(output)
 	default:
 		output, view, err = t.service(ctx, c)
+		if _, refused := err.(refusal); refused {
+			return ended{stop: err}
+		}
 	}
 	if err == nil {
 		err = t.Protect(t.x.Instance.ID, codeOf(c.State.Name), func() (err error) {
@@ -80,6 +88,9 @@ func (t *tasks) loggable(output any) (any, error) {
 // service calls a service, again after the errors that the state's Retry names. view is the result's text view.
 func (t *tasks) service(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
+	if s.CompensateState != "" {
+		ctx = t.Compensated(ctx)
+	}
 	r := driver.Request{Service: s.ServiceName, Method: s.ServiceMethod, Type: s.ServiceType, ParameterTypes: s.ParameterTypes, Input: c.Input,
 		Call: driver.CallOf(t.x.Instance.ID, s.Name, c.Origin.ID, c.Row.CompensatedFor != "")}
 	var attempts machine.Attempts
@@ -88,6 +99,9 @@ func (t *tasks) service(ctx context.Context, c machine.Call) (output, view any, 
 		output, view, err = t.attempt(ctx, r)
 		if err == nil {
 			return output, view, nil
+		}
+		if t.Invokers[r.Type] != nil && errors.Is(err, driver.ErrNoService) && t.leavesToOthers(c) {
+			return nil, nil, refusal{fmt.Errorf("state %s: %w", s.Name, err)}
 		}
 		f := *t.FailureOf(err)
 		reached = reached || f.Network != machine.NotSent || t.Invokers[r.Type] == nil && !driver.SaysNotSent(err)
@@ -145,7 +159,7 @@ func (t *tasks) invoke(ctx context.Context, r driver.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return f.invoke(ctx, r.Input)
+	return f.invoke(ctx, r.Input, t.Unmarshal)
 }
 
 // script runs a script. As in Seata its variables are the keys of the first input;
@@ -188,7 +202,7 @@ func firstMap(input []any) map[string]any {
 func (t *tasks) runChild(ctx context.Context, c machine.Call) ended {
 	x, err := t.child(ctx, c)
 	if t.stopsFor(err) {
-		return ended{outage: err}
+		return ended{stop: err}
 	}
 	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
 		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
@@ -240,6 +254,9 @@ func (t *tasks) child(ctx context.Context, c machine.Call) (*machine.Execution, 
 		return nil, err
 	}
 	if err := t.e.ready(p.Machine); err != nil {
+		if t.leavesToOthers(c) {
+			err = refusal{err}
+		}
 		return nil, err
 	}
 	inst := &machine.Instance{ID: sagalog.NewID(time.Now()), MachineID: p.id, Tenant: t.x.Instance.Tenant,
@@ -285,6 +302,9 @@ func (t *tasks) goOn(ctx context.Context, id string, c machine.Call) (*machine.E
 // inner drives an inner execution within the call of the outer one.
 func (t *tasks) inner(ctx context.Context, x *machine.Execution, step machine.Step) (*machine.Execution, error) {
 	in := &tasks{Transaction: driver.Transaction{Driver: t.Driver, XID: t.XID, Machine: x.Machine().Name}, e: t.e, x: x, depth: t.depth + 1}
+	if t.earlier != nil {
+		in.earlier = t.e.earlierBuild(x, t.earlier)
+	}
 	if err := in.commit(ctx, &step); err != nil {
 		return nil, err
 	}
@@ -313,7 +333,7 @@ func (t *tasks) undoChild(ctx context.Context, c machine.Call) ended {
 		x, err = t.inner(ctx, x, step)
 	}
 	if t.stopsFor(err) {
-		return ended{outage: err}
+		return ended{stop: err}
 	}
 	if err != nil && !errors.Is(err, machine.ErrDone) && !errors.Is(err, driver.ErrFault) {
 		result.Failure = t.FailureOf(err)

@@ -19,6 +19,10 @@ type tasks struct {
 	x *machine.Execution
 	// depth is how many machines this one is inside of.
 	depth int
+	// earlier is nil unless the saga was taken up from the log.
+	earlier *build
+	// dryRun is set by Check, which also reports what is only suspicious.
+	dryRun bool
 }
 
 // maxDepth bounds machines in machines, which may run each other without end.
@@ -53,8 +57,8 @@ func (t *tasks) follow(ctx context.Context, step machine.Step) error {
 		if ctx.Err() != nil { // what a call said while it was being stopped says nothing
 			return driver.ErrClosed
 		}
-		if result.outage != nil {
-			return result.outage
+		if result.stop != nil {
+			return result.stop
 		}
 		step = t.x.Returned(time.Now(), result.Result)
 		if err := t.commit(ctx, &step); err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
@@ -93,12 +92,16 @@ func (e *Engine) keep(p *program, newest bool) *program {
 	return p
 }
 
+// defined returns the machine of a name that this process starts, or nil if it has not read one.
+func (e *Engine) defined(name string) *program {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.newest[name]
+}
+
 // named returns the machine of a name as Define left it, or as the store has it.
 func (e *Engine) named(ctx context.Context, name string) (*program, error) {
-	e.mu.Lock()
-	p := e.newest[name]
-	e.mu.Unlock()
-	if p != nil {
+	if p := e.defined(name); p != nil {
 		return p, nil
 	}
 	d, err := e.Store.Newest(ctx, e.Tenant, name)
@@ -180,6 +183,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, BusinessKey: o.BusinessKey, StartParams: variables}
 	t := e.tasks(machine.New(p.Program, e.settings(), inst))
 	step := t.x.Begin(time.Now())
+	e.recordFields(inst, p.Machine)
 	t.identify(life, &step)
 	err = e.First(life, &step.Batch, persist)
 	if errors.Is(err, sagalog.ErrUnanswered) {
@@ -246,11 +250,11 @@ func (e *Engine) ableInside(ctx context.Context, s *statelang.State, seen map[st
 // fail, though it may have done its work.
 func (e *Engine) readyFor(ctx context.Context, x *machine.Execution) error {
 	all := []error{e.ready(x.Machine())}
+	seen := map[string]bool{}
 	for _, r := range x.Rows {
-		undone := func(undo *machine.Row) bool { return undo.CompensatedFor == r.ID && !undo.Finished() }
-		if r.Type == statelang.SubStateMachine && (!r.Finished() || slices.ContainsFunc(x.Rows, undone)) {
+		if r.Type == statelang.SubStateMachine && (!r.Finished() || r.Compensation == machine.Running) {
 			name, _ := r.State()
-			all = append(all, e.ableInside(ctx, x.Machine().States[name], map[string]bool{}))
+			all = append(all, e.ableInside(ctx, x.Machine().States[name], seen))
 		}
 	}
 	return errors.Join(all...)
@@ -260,25 +264,24 @@ func (e *Engine) readyFor(ctx context.Context, x *machine.Execution) error {
 func (e *Engine) ready(m *statelang.Machine) error {
 	var missing []error
 	for _, name := range m.Order {
-		s := m.States[name]
-		if s.Type == statelang.ScriptTask && s.ScriptType != machine.Groovy && e.Scripts[s.ScriptType] == nil {
-			missing = append(missing, fmt.Errorf("state %s: no runner for scripts of the type %q; add it to Config.Scripts", name, s.ScriptType))
-		}
-		if s.Type != statelang.ServiceTask {
-			continue
-		}
-		if e.Invokers[s.ServiceType] != nil {
-			continue
-		}
-		if s.ServiceType != "" && s.ServiceType != springBean {
-			missing = append(missing, fmt.Errorf("state %s: %w: no Invoker for the ServiceType %q; add it to Config.Invokers", name, driver.ErrNoService, s.ServiceType))
-			continue
-		}
-		if _, err := e.function(s.ServiceName, s.ServiceMethod); err != nil {
+		if _, err := e.functionOf(m.States[name]); err != nil {
 			missing = append(missing, fmt.Errorf("state %s: %w", name, err))
 		}
 	}
 	return errors.Join(missing...)
+}
+
+// functionOf returns the function that a state calls, nil if it calls none, or an error if this process cannot run it.
+func (e *Engine) functionOf(s *statelang.State) (*function, error) {
+	switch {
+	case s.Type == statelang.ScriptTask && s.ScriptType != machine.Groovy && e.Scripts[s.ScriptType] == nil:
+		return nil, fmt.Errorf("no runner for scripts of the type %q; add it to Config.Scripts", s.ScriptType)
+	case s.Type != statelang.ServiceTask || e.Invokers[s.ServiceType] != nil:
+		return nil, nil
+	case s.ServiceType != "" && s.ServiceType != springBean:
+		return nil, fmt.Errorf("%w: no Invoker for the ServiceType %q; add it to Config.Invokers", driver.ErrNoService, s.ServiceType)
+	}
+	return e.function(s.ServiceName, s.ServiceMethod)
 }
 
 const springBean = "SpringBean"

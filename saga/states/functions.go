@@ -19,8 +19,10 @@ type function struct {
 	call    reflect.Value
 	in      []reflect.Type
 	context bool
-	result  bool
+	result  reflect.Type // nil without one
 	fails   bool
+	// fields are those of the structs in its parameters and its result, as fieldKey writes them.
+	fields []string
 }
 
 var (
@@ -51,14 +53,17 @@ func newFunction(fn any) (*function, error) {
 	if f.fails {
 		out--
 	}
-	f.result = out == 1
+	if out == 1 {
+		f.result = t.Out(0)
+	}
+	f.fields = fieldsOf(f)
 	if out > 1 {
 		return nil, fmt.Errorf("%s: want at most one result and an error", t)
 	}
 	return f, nil
 }
 
-func (f *function) invoke(ctx context.Context, input []any) (any, error) {
+func (f *function) invoke(ctx context.Context, input []any, unmarshal func([]byte, any) error) (any, error) {
 	var args []reflect.Value
 	if f.context {
 		args = append(args, reflect.ValueOf(ctx))
@@ -66,7 +71,7 @@ func (f *function) invoke(ctx context.Context, input []any) (any, error) {
 	for i, t := range f.in {
 		v := reflect.New(t).Elem()
 		if i < len(input) && input[i] != nil {
-			if err := assign(v, input[i]); err != nil {
+			if err := assign(v, input[i], unmarshal); err != nil {
 				return nil, &driver.Exception{Class: "java.lang.IllegalArgumentException",
 					Message: fmt.Sprintf("argument %d: %v", i+1, err), Cause: err}
 			}
@@ -79,14 +84,14 @@ func (f *function) invoke(ctx context.Context, input []any) (any, error) {
 			return nil, err
 		}
 	}
-	if !f.result {
+	if f.result == nil {
 		return nil, nil
 	}
 	return out[0].Interface(), nil
 }
 
 // assign puts a JSON value into v, by way of JSON unless the types agree.
-func assign(v reflect.Value, value any) error {
+func assign(v reflect.Value, value any, unmarshal func([]byte, any) error) error {
 	if reflect.TypeOf(value).AssignableTo(v.Type()) {
 		v.Set(reflect.ValueOf(value))
 		return nil
@@ -95,7 +100,7 @@ func assign(v reflect.Value, value any) error {
 	if err != nil {
 		return err
 	}
-	return exactjson.Unmarshal(text, v.Addr().Interface())
+	return unmarshal(text, v.Addr().Interface())
 }
 
 // plainParams are parameters as the log would give them back.

@@ -51,7 +51,7 @@ func (e *Engine) operate(ctx context.Context, id string, params map[string]any, 
 		return nil, fmt.Errorf("saga %s: %w", id, err)
 	}
 	return e.TakeUp(ctx, id, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-		if err := driver.Taken(log.Instance, e.Timeout); err != nil {
+		if err := e.Busy(log.Instance, e.Timeout); err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
 		}
 		return e.resume(life, log, d, func(x *machine.Execution) (machine.Step, error) { return begin(x, own) })
@@ -80,7 +80,11 @@ func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Defini
 		return nil, nil, err
 	}
 	t := e.tasks(x)
-	if err := t.commit(life, &step); err != nil {
+	t.earlier = e.earlierBuild(x, nil)
+	if err = t.checkAll(x.Outstanding()); err == nil {
+		err = t.commit(life, &step)
+	}
+	if err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", x.Instance.ID, err)
 	}
 	return t.launch(life, step, nil), nil, nil

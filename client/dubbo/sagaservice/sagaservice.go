@@ -117,7 +117,7 @@ func (i *Invoker) service(ctx context.Context, name string) (*generic.GenericSer
 		options = i.cfg.Others
 	}
 	if !known && options == nil {
-		return nil, wrong(fmt.Errorf("service %q: no such reference; add it to sagaservice.Config.Services", name))
+		return nil, wrong(fmt.Errorf("%w %q: no such reference; add it to sagaservice.Config.Services", saga.ErrNoService, name))
 	}
 	select {
 	case i.making <- struct{}{}:

@@ -1,0 +1,114 @@
+package states
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+	"github.com/qiao-tx/qiao/saga/statelang"
+)
+
+// refusal is why this process cannot make a call of a saga from the log. It is no failure of the service, which Catch
+// or Status could misjudge: the saga stops, and the driver releases it to other nodes.
+type refusal struct{ error }
+
+func (r refusal) Unwrap() error { return r.error }
+
+// leavesToOthers reports whether a call that cannot reach its service is refused instead of failed. A saga that is
+// started or forwarded fails, so that it can still be undone if no node has the service.
+func (t *tasks) leavesToOthers(c machine.Call) bool {
+	return t.earlier != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
+}
+
+// check returns a refusal if this process lacks the code for a call, or would read its values differently than the
+// code that began the saga. A call without a Row is only foreseen.
+func (t *tasks) check(c machine.Call) error {
+	if t.earlier == nil {
+		return nil
+	}
+	f, err := t.e.functionOf(c.State)
+	if f != nil {
+		if err = t.checkTypes(c, f); err != nil {
+			err = fmt.Errorf("%w: %s: %w; keep the old fields until the sagas that use them have ended",
+				driver.ErrChanged, serviceOf(c.State), err)
+		}
+	}
+	if err != nil {
+		return refusal{fmt.Errorf("machine %s: state %s: %w", t.Machine, c.State.Name, err)}
+	}
+	return nil
+}
+
+func (t *tasks) checkAll(calls []machine.Call) error {
+	for _, c := range calls {
+		if err := t.check(c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *tasks) checkTypes(c machine.Call, f *function) error {
+	id, m, s := t.x.Instance.ID, t.x.Machine(), c.State
+	if name := t.earlier.lostResult(m, s, f); name != "" {
+		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
+	}
+	// Any other call with an unreadable argument just fails: its input may have been bad from the start.
+	owed := c.Mode == machine.Recovering && (c.Row.IsCompensation() || c.Row.RetriedFor != "")
+	for i, in := range f.in[:min(len(f.in), len(c.Input))] {
+		d, err := t.e.diff(id, fromtext.Plain(c.Input[i]), in)
+		if err != nil && (owed || t.dryRun) {
+			return fmt.Errorf("argument %d cannot be read as %v: %w", i+1, in, err)
+		}
+		if len(d.Unread) == 0 || len(d.Unset) == 0 {
+			continue
+		}
+		misread := fmt.Errorf("argument %d has %q, which %v does not read, and lacks %q", i+1, d.Unread, in, d.Unset)
+		unknown := t.earlier.recorded(s) == nil
+		switch suspect := unknown && d.LooksRenamed(); {
+		case t.earlier.renamed(s, f, i+1, d), unknown && t.e.renamedInDefinition(m, s, d), suspect && t.dryRun:
+			return misread
+		case suspect && c.Row != nil:
+			t.Logger.Warn("saga: a field of a service's parameter may have been renamed", "saga", id, "state", s.Name, "error", misread)
+		}
+	}
+	return nil
+}
+
+// Check returns an error if this process could not continue or undo a saga. It calls no service and writes nothing.
+func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
+	if err := e.checkLog(ctx, log, d, nil); err != nil {
+		return fmt.Errorf("saga %s: %w", log.Instance.ID, err)
+	}
+	return nil
+}
+
+func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Definition, outer *build) error {
+	x, err := e.reload(log, d)
+	if err == nil {
+		err = e.Able(ctx, d)
+	}
+	if err != nil {
+		return err
+	}
+	t := e.tasks(x)
+	t.earlier, t.dryRun = e.earlierBuild(x, outer), true
+	all := []error{t.checkAll(append(x.Outstanding(), x.Ahead()...))}
+	for _, r := range x.Rows {
+		if r.Type != statelang.SubStateMachine || r.Superseded || r.Compensation == machine.Succeeded {
+			continue
+		}
+		ids, err := e.Store.Children(ctx, driver.ChildOf(x.Origin(r)))
+		if len(ids) > 0 {
+			if log, d, err = e.Load(ctx, ids[0]); err == nil {
+				err = e.checkLog(ctx, log, d, t.earlier)
+			}
+		}
+		all = append(all, err)
+	}
+	return errors.Join(all...)
+}
