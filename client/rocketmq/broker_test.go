@@ -299,15 +299,17 @@ func TestMessagesOnARealBroker(t *testing.T) {
 	coordinator.Restart()
 	living.awaitAnswer(t, tx.XID(), "answer=unknown")
 	require.NoError(t, tx.Commit(ctx))
-	m = next(t, got)
-	assert.Equal(t, "asked for", string(m.Body))
+	assert.Equal(t, "asked for", string(next(t, got).Body))
 	living.awaitAnswer(t, tx.XID(), "answer=commit")
+	checkLostMessages(t, living, got)
+}
+
+// checkLostMessages commits at offsets where the broker has another message, or nothing.
+func checkLostMessages(t *testing.T, living *service, got <-chan *primitive.MessageExt) {
 	last, err := living.Send(t.Context(), message("last"))
 	require.NoError(t, err)
 	assert.Equal(t, "last", string(next(t, got).Body), "a repeated message has the same MsgId")
-
-	// The broker has another message at an offset, or nothing.
-	last.MsgID = m.MsgId
+	last.MsgID = primitive.CreateUniqID()
 	assert.ErrorContains(t, living.CommitSent(t.Context(), last), "another one in its place")
 	last.OffsetMsgID = last.OffsetMsgID[:16] + "0000001000000000"
 	assert.ErrorContains(t, living.CommitSent(t.Context(), last), "has lost the message")

@@ -249,6 +249,11 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 
 // PrepareContext leaves judging the statement to its execution.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable { // it may be executed without a context
+		if err := c.tx.join(ctx, x, nil); err != nil {
+			return nil, err
+		}
+	}
 	s := &stmt{conn: c, query: query}
 	err := c.call(ctx, func() (err error) {
 		s.inner, err = wrap.Prepare(ctx, c.inner, query)

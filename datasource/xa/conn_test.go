@@ -1,6 +1,7 @@
 package xa_test
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"strings"
@@ -16,13 +17,14 @@ import (
 
 func TestJoinAtTheFirstStatement(t *testing.T) {
 	on(t, func(t *testing.T, e *env) {
-		for _, end := range []func(string){e.rollback, e.commit} {
+		for i, end := range []func(string){e.rollback, e.commit} {
 			ctx, x := e.global()
 			tx, err := e.db.Begin()
 			require.NoError(t, err)
-			prepared, err := tx.Prepare(credit)
+			either := []context.Context{ctx, t.Context()}
+			prepared, err := tx.PrepareContext(either[i], credit)
 			require.NoError(t, err)
-			_, err = prepared.ExecContext(ctx)
+			_, err = prepared.ExecContext(either[1-i])
 			require.NoError(t, err)
 			_, err = tx.Exec(credit)
 			require.NoError(t, err)
@@ -77,6 +79,15 @@ func TestOneConnForSeveralTransactions(t *testing.T) {
 		e.commit(x)
 		assert.Equal(t, "121 110 100", e.balances())
 	})
+}
+
+func TestCloseWhenTheDriverBlocks(t *testing.T) {
+	e := openPostgres(t, xa.Config{})
+	e.inner = ending{e.inner, func(inner driver.Conn) error {
+		<-t.Context().Done()
+		return inner.Close()
+	}}
+	require.ErrorIs(t, e.again(xa.Config{}).db.Close(), context.DeadlineExceeded)
 }
 
 // Close waits neither for a statement nor for a phase-two request that the database does not answer.

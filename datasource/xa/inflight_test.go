@@ -74,7 +74,7 @@ func TestWhatACommitAwaits(t *testing.T) {
 			require.NoError(t, err)
 			_, err = tx.Exec(query)
 			require.NoError(t, err)
-			_, err = group.Seal(expired)
+			_, err = group.Seal(expired, time.Now().Add(patience))
 			if assert.Equal(t, awaited, err != nil, query) && !awaited {
 				_, err = tx.Exec(credit)
 				assert.ErrorIs(t, err, rm.ErrNotActive)
@@ -100,7 +100,7 @@ func TestWhatACommitAwaits(t *testing.T) {
 			require.NoError(t, err)
 			group.Watch()
 			end(c, x)
-			failures, err := group.Seal(expired)
+			failures, err := group.Seal(expired, time.Now().Add(patience))
 			require.NoError(t, err)
 			assert.ErrorContains(t, failures.Write, cause)
 		}

@@ -133,20 +133,30 @@ func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
 // Close ends phase two here and closes its connections, and with them the
 // wrapped connector. Branches that are prepared stay so: other processes get
-// their orders.
+// their orders. It waits for the driver for at most five seconds.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)
-		if c.stop != nil {
-			c.stop()
-			c.running.Wait()
+		done := make(chan error, 1)
+		go func() { done <- c.closeSessions() }()
+		select {
+		case c.closeErr = <-done:
+		case <-time.After(cleanupWait):
+			c.closeErr = fmt.Errorf("the driver is still closing its connections: %w", context.DeadlineExceeded)
 		}
-		for _, s := range c.res.branches.close() {
-			_ = s.close()
-		}
-		c.closeErr = c.res.pool.Close()
 	})
 	return c.closeErr
+}
+
+func (c *Connector) closeSessions() error {
+	if c.stop != nil {
+		c.stop()
+		c.running.Wait()
+	}
+	for _, s := range c.res.branches.close() {
+		_ = s.close()
+	}
+	return c.res.pool.Close()
 }
 
 // borrowAttempts is how many sessions that turn out to be gone are replaced.
