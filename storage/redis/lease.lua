@@ -38,9 +38,9 @@ if ARGV[1] == 'take' and ARGV[5] ~= '' then
     end
   end
 end
-if ARGV[10] == '1' then
-  local now = redis.call('TIME')
-  redis.call('HSET', ARGV[9], ARGV[3], string.format('%.0f', now[1] * 1000 + now[2] / 1000 + ARGV[6]))
+local now = ARGV[10] == '1' and clock()
+if now then
+  redis.call('HSET', ARGV[9], ARGV[3], string.format('%.0f', now + ARGV[6]))
   redis.call('SET', KEYS[1], ARGV[4])
 else
   redis.call('HDEL', ARGV[9], ARGV[3])

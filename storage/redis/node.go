@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
@@ -162,7 +163,8 @@ func (n *node) retake(ctx context.Context) (answer int64, err error) {
 
 // Live implements shared.Leases.
 func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
-	reply, err := n.s.server.eval(ctx, nodesScript, n.s.keys.workers(), n.s.keys.leases(), n.s.keys.ends())
+	reply, err := n.s.server.eval(ctx, nodesScript, n.s.keys.workers(), n.s.keys.leases(), n.s.keys.ends(),
+		strconv.FormatInt(time.Now().UnixMilli(), 10))
 	if err != nil {
 		return nil, err
 	}

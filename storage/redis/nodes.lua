@@ -1,10 +1,11 @@
 -- The nodes whose lease lasts. KEYS[1] key of the holders; ARGV 1 what the key of a
--- lease begins with, 2 key of the ends of those leases that have no time to live. Answers {how many did not leave and have none, worker, address, ...}.
+-- lease begins with, 2 key of the ends of those leases that have no time to live, 3 the node's time.
+-- Answers {how many did not leave and have none, worker, address, ...}.
 local holders = redis.call('HGETALL', KEYS[1])
 local live = {0}
-local ends, now = redis.call('HGETALL', ARGV[2]), redis.call('TIME')
+local ends, now = redis.call('HGETALL', ARGV[2]), clock() or tonumber(ARGV[3])
 for i = 1, #ends, 2 do
-  if tonumber(ends[i + 1]) < now[1] * 1000 + now[2] / 1000 then
+  if tonumber(ends[i + 1]) < now then
     redis.call('DEL', ARGV[1] .. ends[i])
     redis.call('HDEL', ARGV[2], ends[i])
   end

@@ -3,8 +3,7 @@
 -- KEYS[1] the tombstones; ARGV 1 the score below which one has expired by the node's clock, 2 how many, 3 the factor from
 -- milliseconds to scores.
 -- Answers how many went.
-local now = redis.call('TIME')
-local expired = math.min(tonumber(ARGV[1]), math.floor(now[1] * 1000 + now[2] / 1000) * ARGV[3])
+local expired = math.min(tonumber(ARGV[1]), (clock() or math.huge) * ARGV[3])
 local gone = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', string.format('(%.0f', expired), 'LIMIT', 0, ARGV[2])
 if #gone > 0 then redis.call('ZREM', KEYS[1], unpack(gone)) end
 return #gone

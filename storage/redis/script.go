@@ -33,6 +33,8 @@ func newScript(flags, body string) script {
 var (
 	//go:embed apply.lua
 	applyBody string
+	//go:embed clock.lua
+	clockBody string
 	//go:embed load.lua
 	loadBody string
 	//go:embed check.lua
@@ -63,9 +65,9 @@ var (
 	loadScript    = newScript("no-writes", loadBody)
 	checkScript   = newScript("no-writes", checkBody)
 	foreignScript = newScript("no-writes", foreignBody)
-	purgeScript   = newScript("allow-oom", purgeBody)
-	leaseScript   = newScript("allow-oom", leaseBody)
-	nodesScript   = newScript("allow-oom", nodesBody)
+	purgeScript   = newScript("allow-oom", clockBody+purgeBody)
+	leaseScript   = newScript("allow-oom", clockBody+leaseBody)
+	nodesScript   = newScript("allow-oom", clockBody+nodesBody)
 
 	handoverScript = newScript("allow-oom", handoverBody)
 	noteScript     = newScript("allow-oom", noteBody)

@@ -174,6 +174,10 @@ func (s *Store) prepare(ctx context.Context) error {
 	for _, warning := range d.warnings(s.cfg.WaitReplicas) {
 		log.Warn(warning)
 	}
+	if err := s.server.client.Load().Time(ctx).Err(); err != nil {
+		log.Warn("Redis does not tell its time, so outcomes expire by the nodes' clocks, and a volatile-* maxmemory-policy "+
+			"may evict their leases; allow TIME: ACL SETUSER … +time", "error", err)
+	}
 	if s.cfg.Mode == Cluster {
 		log.Info("all keys are in one shard of the cluster, as every step must be atomic: more shards make it no faster", "hash-tag", s.cfg.HashTag)
 	}
