@@ -35,7 +35,7 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 		s.limits.all.refused.Add(1)
 		busy(from.Qiao, m, "the coordinator is overloaded and takes fewer new transactions than are asked for", reply)
 	}
-	switch pace.enter(from.ApplicationID, time.Now(), begin) {
+	switch pace.enter(origin{from.ApplicationID, from.Qiao}, time.Now(), begin) {
 	case begins:
 		begin(true)
 	case isRefused:

@@ -60,3 +60,29 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 		w.end() // nobody waits for ever
 	})
 }
+
+func TestABurstOfJavaBegins(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pipes := newHandoff()
+		w := newWorldOn(t, pipes, func(c *Config) {
+			c.MaxRequests, c.OverloadLatency = 1000, testBound
+			c.StoreBehind = func() time.Duration { return time.Second }
+		})
+		w.coordinator.handle = func(_ coordinator.Caller, _ protocol.Message, _ map[string]string, reply coordinator.Replier) bool {
+			reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: "x"}, nil)
+			return true
+		}
+		ours, theirs := net.Pipe()
+		pipes.give(theirs)
+		c := &client{ours, t}
+		c.registerTM("2.5.0")
+		const burst = 200
+		for id := range burst {
+			c.send(frame.Request, int32(10+id), &protocol.GlobalBegin{Name: "order"}, nil)
+		}
+		for range burst {
+			_, m := c.receive()
+			require.Equal(t, protocol.OK(), m.(*protocol.GlobalBeginResult).TxResult)
+		}
+	})
+}

@@ -27,7 +27,8 @@ func (l *limits) set(requests, ofApplication int, overload time.Duration) {
 	l.applications.mu.Lock()
 	l.applications.limit = cmp.Or(ofApplication, requests)
 	l.applications.mu.Unlock()
-	l.begins.set(overload)
+	// Waiting begins count as requests, and must not crowd out those of transactions that have begun.
+	l.begins.set(overload, min(requests, cmp.Or(ofApplication, requests))/2)
 }
 
 // busyFor is how long clients are asked to wait at least.

@@ -28,6 +28,12 @@ const (
 	// after a second, or, when requests wait for more than half of the bound, paceDoubt.
 	paceSpeed           = 100 * time.Millisecond
 	paceFade, paceDoubt = 0.01, 0.3
+	// A begin that its client does not retry may wait for burstFactor times the bound, but no longer than longestBurst,
+	// which is well below the time-outs of Seata's clients.
+	burstFactor  = 40
+	longestBurst = 10 * time.Second
+	// burstQuiet is how long after the last refusal of such a begin an overload is over.
+	burstQuiet = time.Second
 )
 
 // pace keeps the queues inside the server short, so that an overloaded server is about as quick as a busy one for those
@@ -39,6 +45,9 @@ const (
 //
 // The lines are served by start-time fair queueing: an application that begins few transactions does not wait for one that
 // begins many.
+//
+// Seata's clients do not retry a refused begin, so a refusal fails their user's request. Their begins wait out a burst or a
+// stall, and are refused like the others only once the overload has proved to last: see absorbs.
 type pace struct {
 	// behind is how long the store's queue is, nil where it has none.
 	behind func() time.Duration
@@ -54,17 +63,20 @@ type pace struct {
 
 	mu      sync.Mutex
 	bound   time.Duration // 0 lets all begin at once
+	backlog int           // how many begins may wait out a burst
 	looked  time.Time
 	delay   time.Duration // for which requests wait now
 	pause   time.Duration // for how long the server stood still lately
 	refused time.Time     // the last
 	// reported is the last refusal of one that had waited.
 	reported time.Time
-	speed    float64 // how many transactions end a second
-	steady   float64 // the same, of a longer time
-	most     float64 // the highest steady speed lately
+	// shed is the last refusal of a begin that is not retried.
+	shed   time.Time
+	speed  float64 // how many transactions end a second
+	steady float64 // the same, of a longer time
+	most   float64 // the highest steady speed lately
 
-	lines  map[string]*line
+	lines  map[origin]*line
 	queued int           // in all lines
 	since  time.Time     // when the first came who had to wait
 	served float64       // the tag of the last that began
@@ -73,6 +85,12 @@ type pace struct {
 	freed  float64       // transactions that have ended since then
 	room   float64       // for so many more to begin
 	probe  float64       // how many may begin a second although none ends
+}
+
+// origin is who asks for a new transaction.
+type origin struct {
+	application string
+	retries     bool // after a refusal
 }
 
 // line has the new transactions of an application that wait.
@@ -88,14 +106,14 @@ type beginning struct {
 }
 
 func newPace(bound time.Duration, behind func() time.Duration) *pace {
-	return &pace{bound: bound, behind: behind, lines: make(map[string]*line)}
+	return &pace{bound: bound, behind: behind, lines: make(map[origin]*line)}
 }
 
-// set changes the bound.
-func (p *pace) set(bound time.Duration) {
+// set changes the bound and the backlog.
+func (p *pace) set(bound time.Duration, backlog int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.bound = bound
+	p.bound, p.backlog = bound, backlog
 }
 
 func (p *pace) latency() time.Duration {
@@ -136,6 +154,22 @@ func (p *pace) note(waited time.Duration, last *atomic.Int64, now time.Time) {
 // calm tells whether nobody was refused lately.
 func (p *pace) calm(now time.Time) bool { return now.Sub(p.refused) > paceForget }
 
+// absorbs reports whether the begins in a line are still taken for a burst, of which none is refused.
+func (p *pace) absorbs(from origin, l *line, now time.Time) bool {
+	if from.retries || now.Sub(p.shed) <= burstQuiet || p.queued > p.backlog {
+		return false
+	}
+	return len(l.waiting) == 0 || now.Sub(l.waiting[0].since) <= min(burstFactor*p.bound, longestBurst)
+}
+
+// noteRefusal records that a begin was refused.
+func (p *pace) noteRefusal(from origin, now time.Time) {
+	p.refused = now
+	if !from.retries {
+		p.shed = now
+	}
+}
+
 // entry is what becomes of a new transaction.
 type entry int
 
@@ -147,7 +181,7 @@ const (
 )
 
 // enter decides what becomes of a new transaction.
-func (p *pace) enter(application string, now time.Time, begin func(now bool)) entry {
+func (p *pace) enter(from origin, now time.Time, begin func(now bool)) entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.look(now)
@@ -155,16 +189,16 @@ func (p *pace) enter(application string, now time.Time, begin func(now bool)) en
 	if p.bound == 0 || p.queued == 0 && calm && p.delay <= p.bound/paceAim {
 		return begins
 	}
-	l := p.lines[application]
+	l := p.lines[from]
 	if l == nil {
 		l = new(line)
-		p.lines[application] = l
+		p.lines[from] = l
 	}
 	if len(l.waiting) == 0 {
 		l.tag = max(l.tag, p.served)
 	}
-	if !calm && len(l.waiting) >= p.share() {
-		p.refused = now
+	if !calm && len(l.waiting) >= p.share() && !p.absorbs(from, l, now) {
+		p.noteRefusal(from, now)
 		return isRefused
 	}
 	l.waiting = append(l.waiting, beginning{now, begin})
@@ -229,7 +263,6 @@ func (p *pace) turn(now time.Time) (d decision) {
 	if d.refuse = p.refuse(now); len(d.refuse) > 0 {
 		d.overload = now.Sub(p.reported) > paceReport
 		p.reported = now
-		p.refused = now
 	}
 	if d.more = p.queued > 0; !d.more {
 		clear(p.lines)
@@ -276,9 +309,13 @@ func (p *pace) refuse(now time.Time) (refused []beginning) {
 	case !p.calm(now), p.overtaken(now):
 		share = p.share()
 	}
-	for _, l := range p.lines {
+	for from, l := range p.lines {
+		if p.absorbs(from, l, now) {
+			continue
+		}
 		n := 0
 		for n < len(l.waiting) && (len(l.waiting)-n > share || now.Sub(l.waiting[n].since) > patience) {
+			p.noteRefusal(from, now)
 			n++
 		}
 		refused = append(refused, l.waiting[:n]...)

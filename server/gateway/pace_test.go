@@ -14,6 +14,7 @@ import (
 // offered is what one application asks for.
 type offered struct {
 	application string
+	java        bool                           // it does not retry a refused begin
 	rate        func(at time.Duration) float64 // transactions a second; those of callers if nil
 	burst       int                            // that many at once, after five seconds
 	callers     int                            // each begins the next transaction when its last one has ended
@@ -86,12 +87,14 @@ func at(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 func (m machine) serve(bound, end time.Duration, all ...*offered) {
 	s := &serving{machine: m, end: end, random: rand.New(rand.NewPCG(1, 2))}
 	s.pace = newPace(bound, s.behind)
+	s.pace.set(bound, 16_384)
 	for _, o := range all {
 		for range o.callers {
 			s.add(event{at: time.Duration(s.random.Int64N(int64(time.Second))), kind: wanted, by: o})
 		}
 		for range o.burst {
-			s.add(event{at: 5 * time.Second, kind: wanted, by: o})
+			const when = 5 * time.Second
+			s.add(event{at: when, kind: arrives, by: o, wanted: when, came: when, n: 1})
 		}
 		if o.rate != nil {
 			s.want(o, 0)
@@ -153,7 +156,7 @@ func (s *serving) work(now time.Duration) {
 	}
 	if e.n == 1 && !e.begins {
 		held := e
-		switch s.pace.enter(e.by.application, at(now), func(now bool) { s.begin(held, now) }) {
+		switch s.pace.enter(origin{e.by.application, !e.by.java}, at(now), func(now bool) { s.begin(held, now) }) {
 		case begins:
 		case isRefused:
 			s.refuse(e)
@@ -378,7 +381,7 @@ func TestOverloadAfterALongRequest(t *testing.T) {
 	p.asked()
 	p.took(3*time.Second, at(3*time.Second), true)
 	for range 1000 {
-		p.enter("busy", at(3*time.Second), nil)
+		p.enter(origin{"busy", true}, at(3*time.Second), nil)
 	}
 	refused := 0
 	for after := paceTurn; after <= 2*testBound; after += paceTurn {
@@ -397,9 +400,55 @@ func TestOverloadAfterALeapOfTheClock(t *testing.T) {
 	for after := time.Duration(0); after < 12*time.Second; after += paceTurn {
 		now := at(10*time.Hour + after)
 		for range 10 {
-			p.enter("busy", now, nil)
+			p.enter(origin{"busy", true}, now, nil)
 		}
 		refused += len(p.turn(now).refuse)
 	}
 	assert.Positive(t, refused)
+}
+
+// Java clients do not retry, so nothing that passes within seconds may fail their begins.
+func TestJavaWaitsOutBurstsAndStalls(t *testing.T) {
+	quick, slowStore := machine{cost: time.Millisecond}, machine{cost: 500 * time.Microsecond, store: 4 * time.Millisecond}
+	stalls := func(d time.Duration) machine {
+		return machine{cost: time.Millisecond, still: func(at, _ time.Duration) time.Duration { return pause(d)(at) }}
+	}
+	spikes := func(at time.Duration) float64 {
+		if at/time.Second%6 == 2 {
+			return 3000
+		}
+		return 300
+	}
+	for name, test := range map[string]struct {
+		server machine
+		load   offered
+	}{
+		"a burst on an idle server":         {quick, offered{burst: 3000}},
+		"a burst on a busy server":          {quick, offered{burst: 2000, rate: steadily(700)}},
+		"a burst on a slow store":           {slowStore, offered{burst: 1000}},
+		"a burst of long transactions":      {machine{cost: time.Millisecond, think: 2 * time.Second}, offered{burst: 2000}},
+		"seconds with three times too much": {quick, offered{rate: spikes}},
+		"many threads":                      {slowStore, offered{callers: 500}},
+		"a short stall":                     {stalls(140 * time.Millisecond), offered{rate: steadily(900)}},
+		"a long stall":                      {stalls(3 * time.Second), offered{rate: steadily(900)}},
+		"a stall of the store":              {machine{cost: time.Millisecond, store: time.Millisecond, away: pause(2 * time.Second)}, offered{rate: steadily(100)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			test.load.java = true
+			test.server.serve(testBound, 12*time.Second, &test.load)
+			assert.Zero(t, len(test.load.refused))
+		})
+	}
+}
+
+// An overload that lasts is shed for Java clients, too, and other applications do not wait behind their backlog.
+func TestJavaInALastingOverload(t *testing.T) {
+	const settled, end = 12 * time.Second, 20 * time.Second
+	greedy := &offered{application: "greedy", java: true, rate: rises(500, 3000)}
+	modest := &offered{application: "modest", rate: steadily(20)}
+	machine{cost: time.Millisecond}.serve(testBound, end, greedy, modest)
+	assert.NotEmpty(t, greedy.refused)
+	assert.Less(t, greedy.quantile(1, 0, end), longestBurst)
+	assert.Less(t, greedy.quantile(0.99, settled, end), 220*time.Millisecond)
+	assert.Less(t, modest.quantile(0.9, 0, end), 220*time.Millisecond)
 }

@@ -416,7 +416,7 @@ func (s *Server) Close(ctx context.Context) error {
 		err = errors.Join(err, s.http.Close())
 	}
 	s.handoff.end()
-	s.limits.begins.set(0) // nobody waits to begin any more
+	s.limits.begins.set(0, 0) // nobody waits to begin any more
 	s.work.Wait()
 	if lost > 0 {
 		err = errors.Join(err, fmt.Errorf("answers to %d clients may be lost: %w", lost, ctx.Err()))
