@@ -31,6 +31,8 @@ type doctor struct {
 	config      string
 	driver, dsn string
 	findings    []finding
+	// nodes are the addresses of the cluster's nodes; nil if the server does not answer.
+	nodes []string
 }
 
 // errUnhealthy ends the command with a failure after it has printed its findings.
@@ -45,7 +47,8 @@ func newDoctorCommand() *cobra.Command {
 whether their clocks agree, which services do not answer though transactions wait for
 them, and what waits for an operator. With --config it checks a server's settings and
 the disk of its data directory, and asks that server; with --dsn, whether a service's database can take part
-in AT transactions, which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
+in AT transactions, which of its tables AT refuses, whether another cluster of coordinators uses it,
+which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
 A NOTE is about what may be in order.`,
 		Example: `  qiao doctor
   qiao doctor --config /etc/qiao/qiao.yaml

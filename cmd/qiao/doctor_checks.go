@@ -32,6 +32,7 @@ func (d *doctor) askServer(ctx context.Context) {
 	d.checkAccounts(ctx)
 	nodes := map[string][]string{o.Version: {d.server}}
 	for _, n := range o.Nodes {
+		d.nodes = append(d.nodes, n.Address)
 		switch {
 		case n.Problem != "":
 			d.problem("node "+n.Address, n.Problem, "start it if it does not run; otherwise see its log, and whether the nodes reach each other")

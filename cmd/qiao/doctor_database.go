@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/dbcheck"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -51,7 +52,42 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 			"make it writable (a failover or a full disk can leave it read-only), or connect the services to the primary")
 	default:
 		d.fine("database", "it can take part in AT transactions")
+		d.checkUse(ctx, db)
 	}
+}
+
+// checkUse notes the tables that AT refuses, and signs of a second cluster. Neither need be a problem: global
+// transactions may leave those tables alone, and two clusters may have different tables.
+func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
+	dialect, _ := datasource.DialectOf(d.driver) // the data source has opened with it
+	found, err := dbcheck.Tables(ctx, db, dialect)
+	d.notes("tables", found, err, "AT accepts all that this user sees")
+	if d.nodes != nil {
+		found, err = dbcheck.OtherClusters(ctx, db, dialect, dbcheck.Cluster{Addresses: d.nodes, Knows: d.knows})
+		d.notes("coordinators", found, err, "only this cluster's transactions, if any, are under way in the database now")
+	}
+}
+
+// notes records the result of a check that never fails the command.
+func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine string) {
+	for _, f := range found {
+		d.note(check, f.Found, f.Remedy)
+	}
+	if err != nil {
+		d.note(check, "the check is incomplete: "+err.Error(), "remove the cause, and run the command again")
+	} else if len(found) == 0 {
+		d.fine(check, fine)
+	}
+}
+
+// knows reports whether the server has a transaction or its outcome.
+func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
+	_, err := d.Transaction(ctx, x)
+	var answered *operator.Error
+	if errors.As(err, &answered) && answered.Code == operator.CodeNotFound {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // With these a database says that a table is not there.

@@ -1,0 +1,120 @@
+package main
+
+import (
+	"database/sql"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// examined is a service's database with an undo table.
+type examined struct {
+	t           *testing.T
+	db          *sql.DB
+	driver, dsn string
+}
+
+func examine(t *testing.T, driver, dsn string) *examined {
+	db, err := sql.Open(driver, dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = db.Close() })
+	e := &examined{t, db, driver, dsn}
+	e.exec("CREATE TABLE acct (id int PRIMARY KEY, n int)", "CREATE TABLE tally (id int PRIMARY KEY, n int)")
+	_, err = undoTable("--driver", driver, "--dsn", dsn)
+	require.NoError(t, err)
+	return e
+}
+
+func examineEach(t *testing.T, test func(*testing.T, *examined)) {
+	testenv.Together(t, map[string]func(*testing.T){
+		"MariaDB":    func(t *testing.T) { test(t, examine(t, "mysql", testenv.MariaDB(t))) },
+		"MySQL":      func(t *testing.T) { test(t, examine(t, "mysql", testenv.MySQL(t))) },
+		"PostgreSQL": func(t *testing.T) { test(t, examine(t, "pgx", testenv.PostgreSQL(t))) },
+		"SQLite":     func(t *testing.T) { test(t, examine(t, "sqlite", testenv.SQLite(t))) },
+	})
+}
+
+func (e *examined) exec(statements ...string) {
+	for _, statement := range statements {
+		_, err := e.db.Exec(statement)
+		require.NoError(e.t, err, statement)
+	}
+}
+
+// doctor ignores the exit code: on a shared database server, other tests' locks are problems.
+func (e *examined) doctor(server *serverProcess) string {
+	out, _ := command("doctor", "--server", server.address, "--driver", e.driver, "--dsn", e.dsn)
+	return out
+}
+
+func TestDoctorListsTheTablesThatATRefuses(t *testing.T) {
+	t.Parallel()
+	server := startServerProcess(t, t.TempDir())
+	examineEach(t, func(t *testing.T, e *examined) {
+		require.Contains(t, e.doctor(server), "ok      tables:")
+		body := "BEGIN UPDATE tally SET n = n + 1; END"
+		if e.driver == "pgx" {
+			e.exec("CREATE FUNCTION counts() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN UPDATE tally SET n = n + 1; RETURN NEW; END'")
+			body = "EXECUTE FUNCTION counts()"
+		}
+		e.exec("CREATE TABLE paid (acct int, amount int)", "CREATE TRIGGER counts AFTER UPDATE ON acct FOR EACH ROW "+body)
+		out := e.doctor(server)
+		require.Contains(t, out, "NOTE    tables: AT refuses UPDATE on acct: the trigger counts")
+		require.Contains(t, out, "NOTE    tables: AT refuses all changes of paid: it has no primary key")
+		require.NotContains(t, out, "on tally")
+	})
+}
+
+func TestDoctorSaysThatAUserCannotSeeTriggers(t *testing.T) {
+	t.Parallel()
+	server, e := startServerProcess(t, t.TempDir()), examine(t, "mysql", testenv.MySQL(t))
+	cfg, err := mysql.ParseDSN(e.dsn)
+	require.NoError(t, err)
+	user, role := "`"+cfg.DBName+"`", "`"+cfg.DBName+"`@role"
+	e.exec("CREATE USER "+user, "CREATE ROLE "+role, "GRANT SELECT, INSERT, UPDATE, DELETE ON * TO "+user)
+	defer e.exec("DROP USER "+user, "DROP ROLE "+role)
+	cfg.User, cfg.Passwd = cfg.DBName, ""
+	e.dsn = cfg.FormatDSN()
+	require.Contains(t, e.doctor(server), "NOTE    tables: this user cannot see triggers on 2 of 2 tables")
+	e.exec("GRANT TRIGGER ON acct TO " + user)
+	require.Contains(t, e.doctor(server), "on 1 of 2 tables, such as tally")
+	e.exec("GRANT TRIGGER ON * TO "+role, "GRANT "+role+" TO "+user, "SET DEFAULT ROLE ALL TO "+user)
+	require.Contains(t, e.doctor(server), "ok      tables:")
+}
+
+func TestDoctorWarnsOfASecondCluster(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	server := startServerProcess(t, dir, "--advertise", "127.0.0.2")
+	c := server.client("db")
+	open, ended := c.begin(time.Hour), c.begin(time.Hour)
+	call[*protocol.GlobalCommitResult](c, &protocol.GlobalCommit{Global: protocol.Global{XID: ended}})
+	server.kill()
+	server = startServerProcess(t, dir)         // under another address
+	other := startServerProcess(t, t.TempDir()) // with the same advertised address
+	foreign := other.client("db").begin(time.Hour)
+	examineEach(t, func(t *testing.T, e *examined) {
+		const now, longAgo = "CURRENT_TIMESTAMP", "'2020-01-01 00:00:00'"
+		record := func(x string, status int, created string) {
+			e.exec(fmt.Sprintf("INSERT INTO undo_log (branch_id, xid, context, rollback_info, log_status, log_created, log_modified) "+
+				"VALUES (1, '%s', '', '', %d, %s, %[3]s)", x, status, created))
+		}
+		record(open, 0, longAgo)
+		record(ended, 0, now)
+		record("tc.test:8091:1", 0, longAgo) // left over
+		record("127.0.0.2:1:2", 1, now)      // the marker of a rollback
+		require.Contains(t, e.doctor(server), "ok      coordinators:")
+
+		record(foreign, 0, now)
+		record("127.0.0.2:1:3", 0, longAgo)
+		out := e.doctor(server)
+		require.Contains(t, out, "NOTE    coordinators: another cluster of coordinators, with a node at tc.test:8091")
+		require.Contains(t, out, "NOTE    coordinators: undo_log has an old record of 127.0.0.2:1:3")
+	})
+}
