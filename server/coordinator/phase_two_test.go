@@ -55,6 +55,7 @@ func TestDirtyUndoSettlesTheCaller(t *testing.T) {
 		a := b.ask(java, rollbackOf(xid)).message().(*protocol.GlobalRollbackResult)
 		require.Equal(t, protocol.StatusRollbackFailed, a.Status)
 		require.EqualValues(t, 1, b.c.Stats().Parked)
+		require.EqualValues(t, 1, b.c.Stats().NewlyParked)
 		commit := b.ask(java, commitOf(xid)).message().(*protocol.GlobalCommitResult)
 		require.Equal(t, protocol.StatusTimeoutRollbackFailed, commit.Status)
 	})

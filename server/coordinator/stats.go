@@ -25,6 +25,8 @@ type Stats struct {
 	// Found are the transactions that waited for an operator at the start, which Parked
 	// does not count.
 	Found uint64
+	// NewlyParked is Parked summed over all leaderships of this node.
+	NewlyParked uint64
 	// Ticking and OrdersWaiting are how much is under way now, ForOperator the transactions
 	// that wait for an operator now.
 	Ticking, OrdersWaiting, ForOperator int
@@ -41,7 +43,7 @@ func (n Stats) Over() Stats {
 func (n Stats) Plus(earlier Stats) Stats {
 	for _, sum := range [][2]*uint64{
 		{&n.Begun, &earlier.Begun}, {&n.Committed, &earlier.Committed}, {&n.RolledBack, &earlier.RolledBack},
-		{&n.TimedOut, &earlier.TimedOut}, {&n.Branches, &earlier.Branches},
+		{&n.TimedOut, &earlier.TimedOut}, {&n.Branches, &earlier.Branches}, {&n.NewlyParked, &earlier.NewlyParked},
 		{&n.LockConflicts, &earlier.LockConflicts}, {&n.Refused, &earlier.Refused}, {&n.Batches, &earlier.Batches},
 		{&n.Moved, &earlier.Moved}, {&n.Orders, &earlier.Orders}, {&n.Unanswered, &earlier.Unanswered}, {&n.Withheld, &earlier.Withheld},
 	} {
@@ -96,7 +98,7 @@ func (c *Coordinator) Stats() Stats {
 	return Stats{
 		BeginTimes: times, BeginTime: time,
 		Begun: n.begun.Load(), Committed: n.committed.Load(), RolledBack: n.rolledBack.Load(),
-		TimedOut: n.timedOut.Load(), Parked: n.parked.Load(), Found: n.found.Load(),
+		TimedOut: n.timedOut.Load(), Parked: n.parked.Load(), NewlyParked: n.parked.Load(), Found: n.found.Load(),
 		Branches: n.branches.Load(), LockConflicts: n.conflicts.Load(), Refused: n.refused.Load(),
 		Batches: n.batches.Load(), Moved: n.moved.Load(),
 		Orders: n.orders.Load(), Unanswered: n.unanswered.Load(), Withheld: n.withheld.Load(),

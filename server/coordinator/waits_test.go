@@ -225,7 +225,7 @@ func TestAnOperatorIsAskedForUntilHeComes(t *testing.T) {
 
 		b.c = b.node(cfg)
 		s := b.c.Stats()
-		require.Equal(t, []uint64{1, 0}, []uint64{s.Found, s.Parked})
+		require.Equal(t, []uint64{1, 0, 0}, []uint64{s.Found, s.Parked, s.NewlyParked})
 		require.Equal(t, 1, s.ForOperator)
 		time.Sleep(time.Second)
 		require.NotEmpty(t, log.with(forOperator))
@@ -275,6 +275,7 @@ func TestParkedTransactionsAreCountedOnce(t *testing.T) {
 	require.Equal(t, 5, again.ForOperator)
 	again = Stats{Found: 1, Parked: 1}.Plus(again)
 	require.EqualValues(t, 6, again.Found+again.Parked)
+	require.EqualValues(t, 4, Stats{Found: 9, NewlyParked: 1}.Plus(Stats{NewlyParked: 3}).NewlyParked)
 	require.Zero(t, past.ForOperator)
 }
 

@@ -77,6 +77,8 @@ func metrics() []metric {
 		counter("transactions_rolled_back", "Decisions to roll back on a client's request.", func(s *snapshot) uint64 { return s.coordinator.RolledBack }),
 		counter("transactions_timed_out", "Decisions to roll back because the transaction took too long: for its time-out, for its caller, or for one of its calls.", func(s *snapshot) uint64 { return s.coordinator.TimedOut }),
 		counter("transactions_parked", "Global transactions that failed and wait for an operator, including those found at the start.", func(s *snapshot) uint64 { return s.coordinator.Found + s.coordinator.Parked }),
+		counter("transactions_newly_parked", "Global transactions that failed on this server and began to wait for an operator.",
+			func(s *snapshot) uint64 { return s.coordinator.NewlyParked }),
 		gauge("transactions_for_operator", "Global transactions that wait for an operator.", func(s *snapshot) int { return s.coordinator.ForOperator }),
 		counter("branches_registered", "Branches registered.", func(s *snapshot) uint64 { return s.coordinator.Branches }),
 		counter("lock_conflicts", "Registrations that met another transaction's row lock.", func(s *snapshot) uint64 { return s.coordinator.LockConflicts }),
