@@ -16,6 +16,8 @@ type Config struct {
 	// Listen is the host:port of the one port that serves the Seata protocol
 	// and HTTP. Port 0 takes a free one.
 	Listen string
+	// SecondPort is another port on the host of Listen that serves the same; 0 is none.
+	SecondPort int
 	// InsecureListen allows a Listen that is not loopback although nothing is
 	// encrypted and nobody is authenticated.
 	InsecureListen bool
@@ -196,6 +198,7 @@ func (c *Config) Validate() error {
 		}
 	}
 	errs = append(errs, c.validateListen())
+	bad(c.SecondPort < 0 || c.SecondPort > 65535, "second-port %d: want 1 to 65535, or 0 for none", c.SecondPort)
 	bad(c.Data == "", "data: the directory of the store must be named")
 	bad(c.DiskReserveMiB < 0 || c.DiskReserveMiB > 1<<30, "disk-reserve-mib %d: want 0 to 2^30", c.DiskReserveMiB)
 	errs = append(errs, c.validateStore(), c.validateCluster(), c.validateTLS(), c.Centre.validate(), c.Accounts.validate(), c.SignOn.validate())

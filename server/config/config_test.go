@@ -372,6 +372,20 @@ func TestServerPort(t *testing.T) {
 	l, err := load(t, "server.port: 7091", nil, map[string]string{"listen": "127.0.0.1:1"})
 	require.NoError(t, err)
 	require.Empty(t, l.Warnings, "the flag decides")
+	require.Zero(t, l.SecondPort)
+}
+
+func TestAConsolePortIsTheSecondPort(t *testing.T) {
+	for yaml, want := range map[string]int{
+		"server.port: 7095":                            7095,
+		"server.port: 9095":                            0,
+		"server.port: 7095\nsecond-port: 0":            0,
+		"server.port: 7095\nserver.service-port: 8095": 0,
+	} {
+		l, err := load(t, yaml, nil, nil)
+		require.NoError(t, err)
+		require.Equal(t, want, l.SecondPort, yaml)
+	}
 }
 
 // A file means the same however an editor, a shell or a container runtime has saved it.

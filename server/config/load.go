@@ -36,6 +36,8 @@ type Loaded struct {
 	// assumed is a warning about the address to listen on, if that is still what the
 	// place assumedAt says.
 	assumed, assumedAt string
+	// consolePort is the value of server.port if that is one of Seata's console ports.
+	consolePort int
 }
 
 // FileEnv names the environment variable that holds the path of the file.
@@ -79,6 +81,9 @@ func Load(src Sources) (*Loaded, error) {
 	}
 	if l.assumed != "" && l.origin["listen"] == l.assumedAt {
 		l.Warnings = append(l.Warnings, l.assumed)
+		if l.consolePort != 0 && l.origin[secondPort] == "" {
+			l.SecondPort, l.origin[secondPort] = l.consolePort, l.assumedAt
+		}
 	}
 	if err := l.Validate(); err != nil {
 		return nil, err

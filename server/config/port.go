@@ -15,7 +15,7 @@ const (
 	usualPort                         = 8091
 )
 
-const serverPort = "server.port"
+const serverPort, secondPort = "server.port", "second-port"
 
 // settleServerPort reads server.port as the version of Seata would that the file is of.
 // What it assumes is said, unless a stronger setting makes it void.
@@ -37,9 +37,9 @@ func (l *Loaded) settleServerPort(path string, entries []fileEntry, names map[st
 			"it has no console, and serves HTTP on the same port", place, e.key, port, entries[other].key, entries[other].line))
 		return slices.Delete(entries, at, at+1)
 	case port >= firstConsolePort && port <= lastConsolePort:
-		e.value = strconv.Itoa(port + consoleOffset)
-		l.assumed = fmt.Sprintf("%s: %s %d is the port of Seata's console, which this server does not have; it listens on %d, as Seata does for clients; "+
-			"server.service-port or listen names another port", place, e.key, port, port+consoleOffset)
+		e.value, l.consolePort = strconv.Itoa(port+consoleOffset), port
+		l.assumed = fmt.Sprintf("%s: %s %d is the port of Seata's console, and the default of this server's second-port; "+
+			"it listens on %d, as Seata does for clients; server.service-port or listen names a single port", place, e.key, port, port+consoleOffset)
 	case port != usualPort:
 		l.assumed = fmt.Sprintf("%s: %s %d is where this server listens, as Seata does from 2.5 on; Seata up to 2.4 listens for clients on %d: "+
 			"if they look there, write server.service-port: %d", place, e.key, port, port+consoleOffset, port+consoleOffset)

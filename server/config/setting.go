@@ -58,6 +58,7 @@ func Settings(c *Config) []Setting {
 	return slices.Concat([]Setting{
 		{"listen", "address to listen on for the Seata protocol, gRPC and HTTP; port 0 picks a free port", text(&c.Listen),
 			[]seataKey{{serverPort, portOf(&c.Listen)}, {"server.service-port", portOf(&c.Listen)}}},
+		{secondPort, "another port to listen on; the server starts if either port is free; 0 is none", number(&c.SecondPort), nil},
 		{"insecure-listen", "allow listening on an address that other machines can reach, although clients need no certificate", yesNo(&c.InsecureListen), nil},
 		{"tls.cert-file", "the server's certificate, in PEM; with it the port speaks TLS (docs/security.md)", text(&c.TLS.CertFile), nil},
 		{"tls.key-file", "the private key of tls.cert-file, in PEM", text(&c.TLS.KeyFile), nil},

@@ -3,6 +3,7 @@ package daemon
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"net"
 	"net/netip"
@@ -13,6 +14,7 @@ import (
 	"syscall"
 
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/config"
 )
 
 var errPortInUse = errors.New("the port is in use")
@@ -32,6 +34,34 @@ func Listen(address string) (net.Listener, error) {
 	default:
 		return nil, fmt.Errorf("listen on %s: %w; choose another address with --listen", address, err)
 	}
+}
+
+// listenAll listens on those of the configured ports that are free. The first listener is the one to advertise.
+func listenAll(cfg *config.Config, logger *slog.Logger) ([]net.Listener, error) {
+	var listeners []net.Listener
+	first, err := Listen(cfg.Listen)
+	if err == nil {
+		listeners = append(listeners, first)
+	}
+	host, port, _ := net.SplitHostPort(cfg.Listen) // validated
+	secondPort := strconv.Itoa(cfg.SecondPort)
+	if cfg.SecondPort == 0 || secondPort == port {
+		return listeners, err
+	}
+	if _, advertised, _ := net.SplitHostPort(cfg.Advertise); err != nil && advertised == port {
+		return nil, err // clients would be sent to the program that has the port
+	}
+	second, secondErr := Listen(net.JoinHostPort(host, secondPort))
+	if secondErr == nil {
+		listeners = append(listeners, second)
+	}
+	switch len(listeners) {
+	case 0:
+		return nil, err
+	case 1:
+		logger.Warn("listening on only one of the two ports", "address", listeners[0].Addr().String(), "error", errors.Join(err, secondErr))
+	}
+	return listeners, nil
 }
 
 // advertisedAddress is the host:port by which clients and other servers know this one: what

@@ -114,16 +114,19 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	if err != nil {
 		return err
 	}
-	listener, err := Listen(cfg.Listen)
+	listeners, err := listenAll(&cfg, logger)
 	if errors.Is(err, errPortInUse) && cfg.Cluster.Nodes != "" {
 		return fmt.Errorf("%w; or is node %s started already, and cluster.node of this one wrong?", err, cfg.Cluster.Node)
 	}
 	if err != nil {
 		return err
 	}
-	s, err := startServer(ctx, cfg, logger, listener, with)
+	s, err := startServer(ctx, cfg, logger, listeners, with)
 	if err != nil {
-		return errors.Join(err, listener.Close())
+		for _, l := range listeners {
+			err = errors.Join(err, l.Close())
+		}
+		return err
 	}
 	if s.announcement != nil && cfg.RegistryWait > 0 {
 		if err := s.announcement.awaitListed(ctx, cfg.RegistryWait); err != nil {
@@ -131,7 +134,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 		}
 	}
 	if cfg.PortFile != "" {
-		if err := writePortFile(cfg.PortFile, listener.Addr()); err != nil {
+		if err := writePortFile(cfg.PortFile, listeners[0].Addr()); err != nil {
 			return errors.Join(err, s.stop(ctx))
 		}
 	}
@@ -148,12 +151,11 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	case failure = <-s.served:
 	}
 	tellSystemd(systemd.SdNotifyStopping, logger)
-	patience, done := context.WithTimeout(context.WithoutCancel(ctx), cfg.DrainTimeout)
+	patience, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
 	patience, release := signal.NotifyContext(patience, os.Interrupt, syscall.SIGTERM)
 	defer release()
-	// Should even stopping at once hang, on a dead disk perhaps, a further signal
-	// kills as it kills any program.
+	// A third signal kills as it kills any program.
 	defer context.AfterFunc(patience, func() { signal.Reset(os.Interrupt, syscall.SIGTERM) })()
 	if failure != nil {
 		done() // nobody can be given an answer
@@ -169,9 +171,9 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 	return err
 }
 
-// startServer opens the store and starts to serve the listener.
-func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, listener net.Listener, with Parts) (*coordinatorServer, error) {
-	address, err := advertisedAddress(cfg.Advertise, listener.Addr(), net.InterfaceAddrs)
+// startServer opens the store and starts to serve the listeners.
+func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, listeners []net.Listener, with Parts) (*coordinatorServer, error) {
+	address, err := advertisedAddress(cfg.Advertise, listeners[0].Addr(), net.InterfaceAddrs)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +199,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	}
 	s := &coordinatorServer{
 		cfg: cfg, address: address, logger: logger, store: store, storePlace: opened.Place, peers: peers.New(logger), certificates: certificates, programs: known,
-		served: make(chan error, 1), origin: with.Origin, configured: with.Warnings,
+		served: make(chan error, len(listeners)), origin: with.Origin, configured: with.Warnings,
 	}
 	s.inForce.Store(&Change{cfg, with.Origin})
 	machine := machineOf(&cfg)
@@ -208,12 +210,12 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	s.accounts = s.openAccounts()
 	s.api = api.New(s.apiConfig(address))
 	s.gateway = gateway.New(s.gatewayConfig())
-	background := s.start(ctx, listener)
+	background := s.start(ctx, listeners)
 	if with.Follow != nil {
 		s.work.Go(func() { with.Follow(background, s.change) })
 	}
 	running := build.Read()
-	logger.Info("serving", "address", listener.Addr().String(), "advertised", address, "store", opened.Place,
+	logger.Info("serving", "address", listeners[0].Addr().String(), "advertised", address, "store", opened.Place,
 		"version", running.Version, "commit", running.Commit, "go", running.Go, "platform", running.Platform)
 	if registry != nil {
 		if r, wants := registry.(naming.Grouped); wants {
@@ -337,10 +339,12 @@ func (s *coordinatorServer) health() error {
 }
 
 // start starts the server's goroutines. They work until cancel is called.
-func (s *coordinatorServer) start(ctx context.Context, listener net.Listener) context.Context {
+func (s *coordinatorServer) start(ctx context.Context, listeners []net.Listener) context.Context {
 	var background context.Context
 	background, s.cancel = context.WithCancel(context.WithoutCancel(ctx))
-	s.work.Go(func() { s.served <- s.gateway.Serve(listener) })
+	for _, l := range listeners {
+		s.work.Go(func() { s.served <- s.gateway.Serve(l) })
+	}
 	if s.programs != nil {
 		s.work.Go(func() { s.programs.follow(background, func(changes string) { s.programsChanged(background, changes) }) })
 	}
@@ -359,28 +363,4 @@ func (s *coordinatorServer) start(ctx context.Context, listener net.Listener) co
 	}
 	s.work.Go(func() { s.peers.DeleteUndoLogsEvery(background, undoDeletionDelay, s.cfg.UndoDeletePeriod, s.undoDays) })
 	return background
-}
-
-// stop ends the parts in the reverse order. When ctx ends first it does not
-// wait for requests under way; what they decided is durable all the same.
-func (s *coordinatorServer) stop(ctx context.Context) error {
-	s.readiness.stopping.Store(true)
-	if s.announcement != nil {
-		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
-	}
-	s.passOn(ctx) // while the next leader can still connect
-	s.gateway.Stop()
-	if err := s.decider.Drain(ctx); err != nil {
-		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)
-	}
-	if err := s.gateway.Close(ctx); err != nil {
-		s.logger.Warn("stopping although clients have not read their answers; they will ask again", "error", err)
-	}
-	s.api.Close()
-	s.cancel()
-	s.work.Wait()
-	if s.close != nil {
-		s.close()
-	}
-	return s.store.Close()
 }

@@ -58,7 +58,7 @@ func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 		require.NoError(t, err)
 		listener, err := net.Listen("tcp", cfg.Listen)
 		require.NoError(t, err)
-		servers[name], err = startServer(t.Context(), cfg, logger, listener, Parts{OpenStore: OpenEmbedded})
+		servers[name], err = startServer(t.Context(), cfg, logger, []net.Listener{listener}, Parts{OpenStore: OpenEmbedded})
 		require.NoError(t, err)
 	}
 	stop := func(name string) {

@@ -102,7 +102,7 @@ type Config struct {
 	BatchResponses bool
 }
 
-// Server serves one listener.
+// Server serves the connections of its listeners.
 type Server struct {
 	cfg         Config
 	handle      handler // cfg.Coordinator's
@@ -114,8 +114,8 @@ type Server struct {
 	compressors compress.Pool // of clients that compress
 	orders      ranges
 
-	mu       sync.Mutex
-	listener net.Listener
+	mu        sync.Mutex
+	listeners []net.Listener
 	// sniffing are connections whose protocol is not known yet, sessions those
 	// of Seata's, carriers those of gRPC, whose streams are sessions.
 	sniffing map[net.Conn]struct{}
@@ -202,18 +202,19 @@ var (
 )
 
 // Serve accepts connections of l, which it closes, until Stop. It may be called
-// once.
+// once for each listener.
 func (s *Server) Serve(l net.Listener) error {
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
 		return l.Close()
 	}
-	s.listener = l
-	s.work.Go(func() {
-		// It ends with ErrServerClosed, after Close.
-		_ = s.http.Serve(s.handoff)
-	})
+	if s.listeners = append(s.listeners, l); len(s.listeners) == 1 {
+		s.work.Go(func() {
+			// It ends with ErrServerClosed, after Close.
+			_ = s.http.Serve(s.handoff)
+		})
+	}
 	s.mu.Unlock()
 	return s.accept(l)
 }
@@ -379,17 +380,36 @@ func (s *Server) Stop() {
 	}
 	s.stopped = true
 	close(s.stop)
-	if s.listener != nil {
+	for _, l := range s.listeners {
 		// Nothing was promised to who is not accepted yet.
-		_ = s.listener.Close()
+		_ = l.Close()
 	}
 }
 
+// closeGrace is how long Close waits for handlers and connections after its context has ended.
+const closeGrace = time.Second
+
 // Close stops, lets the answers that were given leave, closes all connections
 // and waits for everything that Serve started. When ctx ends first, answers are
-// lost and the error says so.
+// lost and the error says so; a handler that is blocked, in the store for example, is left behind.
 func (s *Server) Close(ctx context.Context) error {
 	s.Stop()
+	closed := make(chan error, 1)
+	go func() { closed <- s.closeConnections(ctx) }()
+	select {
+	case err := <-closed:
+		return err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-closed:
+		return err
+	case <-time.After(closeGrace):
+		return fmt.Errorf("requests are still being handled, and their answers are lost: %w", ctx.Err())
+	}
+}
+
+func (s *Server) closeConnections(ctx context.Context) error {
 	s.mu.Lock()
 	for nc := range s.sniffing {
 		_ = nc.Close()

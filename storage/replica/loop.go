@@ -10,6 +10,7 @@ import (
 // closed, or with the first error, after which nothing more is written.
 func (s *Store) loop(node *quorum.Node) error {
 	var todo batch
+	var closeBy time.Duration
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -34,7 +35,11 @@ func (s *Store) loop(node *quorum.Node) error {
 		if wanted := s.grown >= s.config.SnapshotBytes || node.WantsSnapshot(); wanted && s.writing == nil && now >= s.postponed {
 			s.snapshot(node.Applied())
 		}
-		if todo.closing && len(s.flying) == 0 {
+		if todo.closing && closeBy == 0 && s.links != nil {
+			// Followers may answer heartbeats and still take no entries, whose outcome is then reported as unknown.
+			closeBy = clock() + s.config.Cluster.ElectionTimeout
+		}
+		if todo.closing && (len(s.flying) == 0 || closeBy != 0 && now >= closeBy) {
 			if s.links == nil {
 				return nil // it needs nobody to find out what was decided
 			}

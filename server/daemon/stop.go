@@ -1,0 +1,62 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// After the drain has been cut short, the other parts get stopGrace to end before the store is closed under them,
+// and the store then gets storeGrace to close.
+const stopGrace, storeGrace = time.Second, 4 * time.Second
+
+// stop drains until ctx ends, for drain-timeout at most, and returns soon after that whatever the store does.
+// Abandoning a store is as safe as a crash: only what is durable has been acknowledged.
+func (s *coordinatorServer) stop(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.DrainTimeout)
+	defer cancel()
+	closeStore := sync.OnceValue(s.store.Close)
+	stopped := make(chan error, 1)
+	go func() {
+		s.stopServing(ctx)
+		stopped <- closeStore()
+	}()
+	select {
+	case err := <-stopped:
+		return err
+	case <-ctx.Done():
+	}
+	// The coordinator waits for its writes, and closing the store fails those that cannot be committed.
+	defer time.AfterFunc(stopGrace, func() { _ = closeStore() }).Stop()
+	select {
+	case err := <-stopped:
+		return err
+	case <-time.After(stopGrace + storeGrace):
+		return fmt.Errorf("the store in %s did not close in time; nothing acknowledged is lost; "+
+			"check that it answers, or raise drain-timeout", s.storePlace)
+	}
+}
+
+// stopServing ends all parts but the store, in reverse order. When ctx ends first it does not
+// wait for requests under way; what they decided is durable all the same.
+func (s *coordinatorServer) stopServing(ctx context.Context) {
+	s.readiness.stopping.Store(true)
+	if s.announcement != nil {
+		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
+	}
+	s.passOn(ctx) // while the next leader can still connect
+	s.gateway.Stop()
+	if err := s.decider.Drain(ctx); err != nil {
+		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)
+	}
+	if err := s.gateway.Close(ctx); err != nil {
+		s.logger.Warn("stopping although clients have not read their answers; they will ask again", "error", err)
+	}
+	s.api.Close()
+	s.cancel()
+	s.work.Wait()
+	if s.close != nil {
+		s.close()
+	}
+}
