@@ -263,8 +263,10 @@ func (s *State) After(b *Batch) (*State, error) {
 
 // branches computes the branches after b, copying before the first change.
 func (b *Batch) branches(old []Branch) ([]Branch, error) {
-	if len(b.Add)+len(b.Change)+len(b.Unlock)+len(b.Remove) == 0 && !b.UnlockAll {
-		return old, nil
+	if len(b.Add)+len(b.Change)+len(b.Unlock) == 0 && !b.UnlockAll {
+		if rest, ok := trimBranches(old, b.Remove); ok {
+			return rest, nil
+		}
 	}
 	branches := make([]Branch, 0, len(old)+len(b.Add))
 	branches = append(append(branches, old...), b.Add...)
@@ -313,4 +315,20 @@ func (b *Batch) branches(old []Branch) ([]Branch, error) {
 		return nil, nil
 	}
 	return branches, nil
+}
+
+// trimBranches removes branches without copying, and reports whether it could: each must be at an end, as
+// they are in phase two, and one must remain.
+func trimBranches(branches []Branch, ids []int64) ([]Branch, bool) {
+	for _, id := range ids {
+		switch last := len(branches) - 1; {
+		case last > 0 && branches[0].ID == id:
+			branches = branches[1:]
+		case last > 0 && branches[last].ID == id:
+			branches = branches[:last:last]
+		default:
+			return nil, false
+		}
+	}
+	return branches, true
 }

@@ -57,3 +57,8 @@ func TestConformance(t *testing.T) {
 	}
 	testenv.Together(t, parts)
 }
+
+func TestPhaseTwoIsLinear(t *testing.T) {
+	s, _ := onOne(t)
+	storetest.PhaseTwoIsLinear(t, s, storetest.Meters{"allocations": storetest.Allocations})
+}

@@ -242,9 +242,13 @@ func (p *plan) changeBranches(before, after *record, b *storage.Batch, now strin
 			}
 		}
 	}
+	from := "1" // LREM searches from the end of the list at which phase two works
+	if shared.Rolls(after.Global.Status) {
+		from = "-1"
+	}
 	for _, id := range b.Remove {
 		if before.Branch(id) != nil {
-			p.do("LREM", p.branches(after.XID), "0", p.branch(id))
+			p.do("LREM", p.branches(after.XID), from, p.branch(id))
 			p.do("DEL", p.branch(id))
 			p.leave(id)
 		}
@@ -356,12 +360,13 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 		}
 	}
 	var gone []string
+	rest := after.Branches // in the same order
 	for i := range before.Branches {
-		was := &before.Branches[i]
-		if !listed(was) {
-			continue
+		was, stays := &before.Branches[i], false
+		if len(rest) > 0 && rest[0].ID == was.ID {
+			stays, rest = listed(&rest[0]), rest[1:]
 		}
-		if is := after.Branch(was.ID); is == nil || !listed(is) {
+		if listed(was) && !stays {
 			gone = append(gone, strconv.FormatInt(was.ID, 10))
 		}
 	}

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"fmt"
+	"maps"
 	"strconv"
 	"strings"
 
@@ -245,7 +246,27 @@ func (r *record) then(b *storage.Batch, next *storage.State, token string) *reco
 	case next.Finished():
 		n.held = nil
 	case !sameHeld(b):
-		n.held = shared.Held(next, shared.Itself)
+		n.held = r.heldAfter(b, next)
 	}
 	return n
+}
+
+// heldAfter is held after b. It parses only the lock keys of the branches that b may affect.
+func (r *record) heldAfter(b *storage.Batch, next *storage.State) map[storage.RowKey]int64 {
+	n := shared.Untouched(&r.State, b)
+	if n <= maxLean || len(r.held) == 0 {
+		return shared.Held(next, shared.Itself)
+	}
+	held := maps.Clone(r.held)
+	for row, branch := range shared.HeldFrom(&r.State, n, shared.Itself) {
+		if held[row] == branch {
+			delete(held, row)
+		}
+	}
+	for row, branch := range shared.HeldFrom(next, n, shared.Itself) {
+		if _, earlier := held[row]; !earlier {
+			held[row] = branch
+		}
+	}
+	return held
 }

@@ -173,3 +173,8 @@ func TestSnapshotsOfOtherNodes(t *testing.T) {
 	require.Equal(t, []string{snapshotName(base)}, files())
 	require.ErrorIs(t, s.Err(), memory.ErrBadSnapshot)
 }
+
+func TestPhaseTwoIsLinear(t *testing.T) {
+	s := open(t, Config{Dir: inMemory(t), ReserveBytes: -1, SegmentBytes: 1 << 20})
+	storetest.PhaseTwoIsLinear(t, s, storetest.Meters{"allocations": storetest.Allocations, "bytes": storetest.AllocatedBytes})
+}

@@ -2,6 +2,7 @@ package shared
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -61,6 +62,25 @@ func Held(s *storage.State, as func(storage.RowKey) storage.RowKey) map[storage.
 		})
 	}
 	return held
+}
+
+// Untouched returns how many leading branches of s keep their row locks exactly as they are under b, so that a store need
+// not look at them. It is 0 unless b only appends branches, as phase one does, or only removes the last ones, as a
+// rollback does: a row belongs to the first branch that names it, so neither passes a row to another branch.
+func Untouched(s *storage.State, b *storage.Batch) int {
+	n := len(s.Branches) - len(b.Remove)
+	switch {
+	case n <= 0, b.Finish != nil, b.UnlockAll, len(b.Unlock) > 0, len(b.Add) > 0 && len(b.Remove) > 0,
+		b.Global != nil && Rolls(b.Global.Status) != Rolls(s.Global.Status),
+		slices.ContainsFunc(s.Branches[n:], func(last storage.Branch) bool { return !slices.Contains(b.Remove, last.ID) }):
+		return 0
+	}
+	return n
+}
+
+// HeldFrom is Held as if the transaction lacked its first n branches.
+func HeldFrom(s *storage.State, n int, as func(storage.RowKey) storage.RowKey) map[storage.RowKey]int64 {
+	return Held(&storage.State{Branches: s.Branches[n:]}, as)
 }
 
 // Itself is for Held where each row stands for itself.

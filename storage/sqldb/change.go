@@ -88,7 +88,7 @@ func (g *group) change() *change {
 			g.locksOf(is, x, after, g.holders)
 		}
 	}
-	c.locks(was, is)
+	c.locks(was, is, g.untouched)
 	for i, b := range g.batches {
 		if g.results[i] == nil {
 			c.usedIDs(b)
@@ -141,36 +141,36 @@ func (g *group) tombstone(x string) storage.Tombstone {
 }
 
 func (c *change) branches(x string, before, after *record) {
-	old := make(map[int64]*storage.Branch, len(before.Branches))
-	for i := range before.Branches {
-		old[before.Branches[i].ID] = &before.Branches[i]
-	}
+	old := before.Branches // those that stay keep their order, and new ones follow them
 	after.freed = !slices.ContainsFunc(after.Branches, func(b storage.Branch) bool { return b.Locked })
 	for i := range after.Branches {
 		b := &after.Branches[i]
-		row := branchRow{b, x, after.Global.ID, after.created[b.ID]}
-		was, known := old[b.ID]
-		delete(old, b.ID)
-		if !known {
-			c.added = append(c.added, row)
+		row := func() branchRow { return branchRow{b, x, after.Global.ID, after.created[b.ID]} }
+		for len(old) > 0 && old[0].ID != b.ID {
+			c.gone, old = append(c.gone, old[0].ID), old[1:]
+		}
+		if len(old) == 0 {
+			c.added = append(c.added, row())
 			continue
 		}
+		was := &old[0]
+		old = old[1:]
 		if was.Status != b.Status || was.ApplicationData != b.ApplicationData {
-			c.other = append(c.other, row)
+			c.other = append(c.other, row())
 		}
 		if !after.freed && (before.freed || was.Locked != b.Locked) {
-			c.held = append(c.held, row)
+			c.held = append(c.held, row())
 		}
 	}
-	for id := range old {
-		c.gone = append(c.gone, id)
+	for i := range old {
+		c.gone = append(c.gone, old[i].ID)
 	}
 }
 
 // locksOf adds the row locks of a transaction to rows. Of the rows that the group wants holders has the holders: a transaction may believe
 // to have locked one that a Java coordinator has released, and perhaps locked for another one.
 func (g *group) locksOf(rows map[claim]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
-	for row, branch := range shared.Held(&r.State, g.classes.of) {
+	for row, branch := range g.held(&r.State) {
 		if _, wanted := g.wantedRows[row]; !wanted || holders[row].xid == x {
 			rows[claim{row, x}] = lockRow{row: row, xid: x, id: r.Global.ID, branch: branch, rolls: shared.Rolls(r.Global.Status)}
 		}
@@ -179,7 +179,7 @@ func (g *group) locksOf(rows map[claim]lockRow, x string, r *record, holders map
 
 // locks finds out who lets go of rows, and which rows are locked anew. A row that
 // passes to another branch is both.
-func (c *change) locks(was, is map[claim]lockRow) {
+func (c *change) locks(was, is map[claim]lockRow, untouched map[string]int) {
 	keeps := make(map[string]bool)
 	for _, row := range is {
 		keeps[row.xid] = true
@@ -192,7 +192,7 @@ func (c *change) locks(was, is map[claim]lockRow) {
 		now, held := is[key]
 		switch {
 		case held && now.branch == row.branch:
-		case keeps[row.xid]:
+		case keeps[row.xid] || untouched[row.xid] > 0:
 			branches[row.branch] = struct{}{}
 		default:
 			ends[row.xid] = struct{}{}
@@ -275,7 +275,8 @@ func (r *record) seen() int64 {
 	text := strconv.AppendInt(nil, int64(r.Global.Status), 10)
 	for i := range r.Branches {
 		b := &r.Branches[i]
-		text = strconv.AppendInt(append(text, ' '), b.ID, 10)
+		h.Write(text)
+		text = strconv.AppendInt(append(text[:0], ' '), b.ID, 10)
 		text = strconv.AppendInt(append(text, ':'), int64(b.Status), 10)
 		text = append(append(text, ':'), b.ApplicationData...)
 	}

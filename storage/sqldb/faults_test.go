@@ -623,9 +623,9 @@ func TestVeryManyRowsHaveMoreTime(t *testing.T) {
 	}
 	var few, frees, marks change
 	few.turned, marks.turned = []string{"another"}, []string{"x"}
-	few.locks(held, held)
-	frees.locks(held, nil)
-	marks.locks(held, held)
+	few.locks(held, held, nil)
+	frees.locks(held, nil, nil)
+	marks.locks(held, held, nil)
 	require.Equal(t, time.Second, few.allowed(time.Second))
 	require.Equal(t, [][]int64{{0, 1}, {2}}, frees.frees)
 	require.Equal(t, 3*time.Second, frees.allowed(time.Second))

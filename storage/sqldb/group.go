@@ -30,6 +30,8 @@ type group struct {
 	// wants.
 	found      map[storage.RowKey]holder
 	wantedRows map[storage.RowKey]struct{}
+	// untouched is, by XID, the number of leading branches whose row locks the group leaves alone.
+	untouched map[string]int
 	// classes: the rows in holders, found and wantedRows stand for their classes.
 	classes classes
 	// clock is the latest moment of a Batch, in milliseconds since 1970; micros the
@@ -43,7 +45,7 @@ type group struct {
 type record struct {
 	storage.State
 	// created tells when each branch was created, in microseconds since 1970,
-	// ascending in the order of the branches.
+	// ascending in the order of the branches. Records share it, so it may have branches that are gone.
 	created map[int64]int64
 	// left is what seen was when this program last wrote the transaction.
 	left int64
@@ -157,7 +159,7 @@ func (g *group) one(b *storage.Batch, wanted []storage.RowKey) error {
 			return &storage.LockHeld{Key: row, Holder: g.lock(h)}
 		}
 	}
-	was, is := shared.Held(&r.State, g.classes.of), shared.Held(&next, g.classes.of)
+	was, is := g.held(&r.State), g.held(&next)
 	for row := range was {
 		if _, keeps := is[row]; !keeps && g.holders[row].xid == b.XID {
 			delete(g.holders, row)
@@ -173,7 +175,7 @@ func (g *group) one(b *storage.Batch, wanted []storage.RowKey) error {
 			g.holders[row] = holder{xid: b.XID, branch: branch}
 		}
 	}
-	g.after[b.XID] = r.then(next, b.Global != nil, g.micros)
+	g.after[b.XID] = r.then(next, b, g.micros)
 	return nil
 }
 
@@ -201,13 +203,16 @@ func (g *group) lock(h holder) storage.Lock {
 	return lock
 }
 
-// then is the record with the next state; decides tells whether that gives the
-// transaction a status, clock is the database's.
-func (r *record) then(next storage.State, decides bool, clock int64) *record {
-	n := &record{State: next, created: make(map[int64]int64, len(next.Branches)), decided: r.decided, outcome: r.outcome, bare: r.bare}
-	if decides {
+// then is the record with the state that batch leads to; clock is the database's.
+func (r *record) then(next storage.State, batch *storage.Batch, clock int64) *record {
+	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}
+	if batch.Global != nil {
 		n.decided, n.outcome = next.Global.Status, outcomeIfRemoved(&next)
 	}
+	if len(batch.Add) == 0 {
+		return n
+	}
+	n.created = make(map[int64]int64, len(next.Branches))
 	last := int64(0)
 	for i := range next.Branches {
 		b := &next.Branches[i]

@@ -216,8 +216,7 @@ func idsOf(xids []string) (ids []int64) {
 //
 // A Java coordinator counts no revision, and may have its rows of distributed_lock elsewhere,
 // or none. foreign tells that Seata's tables have something else of a transaction than its
-// revision says. Branches are counted of those that are decided now: one that is registered
-// beside others does not matter to them.
+// revision says. Branches are counted only where recounts asks for it.
 func (g *group) lockAll(d *dialect, known map[string]*record, others []string, foreign *bool) []question {
 	ids := make(map[int64]*record, len(known)+len(others))
 	for _, id := range idsOf(others) {
@@ -228,7 +227,7 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 	}
 	decided := "0"
 	for _, b := range g.batches {
-		if r := known[b.XID]; r != nil && b.Global != nil {
+		if r := known[b.XID]; r != nil && recounts(r, b) {
 			decided += "," + strconv.FormatInt(r.Global.ID, 10)
 		}
 	}

@@ -143,7 +143,7 @@ func (g *group) classify(ctx context.Context, q querier, d *dialect, c compariso
 		rows = append(rows, row)
 	}
 	for _, r := range g.before {
-		for row := range shared.Held(&r.State, shared.Itself) {
+		for row := range shared.HeldFrom(&r.State, g.untouched[r.XID], shared.Itself) {
 			rows = append(rows, row)
 		}
 	}

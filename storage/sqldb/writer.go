@@ -167,6 +167,9 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
+	if !g.doubts && !s.memory.foreign() { // a Java coordinator may have released any lock
+		g.skipUntouched()
+	}
 	if err := g.classify(ctx, tx, s.dialect, s.rowKeys); err != nil {
 		return false, err
 	}

@@ -57,6 +57,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 		{"LockConflictWritesNothing", testLockConflictWritesNothing},
 		{"LocksAreReentrant", testLocksAreReentrant},
 		{"LocksAreReleased", testLocksAreReleased},
+		{"ManyBranches", testManyBranches},
 		{"UnlockedBranchesLockNothing", testUnlockedBranchesLockNothing},
 		{"StraySeparators", testStraySeparators},
 		{"BadLockKey", testBadLockKey},

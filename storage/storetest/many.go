@@ -1,0 +1,109 @@
+package storetest
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// Stores take shortcuts in large transactions. A row still belongs to the first branch that names it.
+func testManyBranches(w *world) {
+	random := rand.New(rand.NewPCG(1, 2))
+	lockKey := func() string { return fmt.Sprintf("t:%d,%d", random.IntN(70), random.IntN(70)) }
+	keys := make([]string, 30)
+	for i := range keys {
+		keys[i] = lockKey()
+	}
+	s := w.begin(keys...)
+	for range 60 {
+		b, last := &storage.Batch{}, len(s.Branches)-1
+		switch random.IntN(6) {
+		case 0, 1:
+			b.Add = []storage.Branch{w.branch(lockKey()), w.branch(lockKey())}
+		case 2:
+			b.Remove = []int64{s.Branches[last].ID}
+		case 3:
+			b.Remove = []int64{s.Branches[last].ID, s.Branches[last-1].ID}
+		case 4:
+			b.Remove = []int64{s.Branches[random.IntN(last)].ID}
+		case 5:
+			b.Change = []storage.BranchChange{{ID: s.Branches[last].ID, Status: protocol.BranchPhaseOneDone}}
+		}
+		s = w.apply(s, b)
+		want := make(map[storage.RowKey]storage.Lock)
+		for _, branch := range slices.Backward(s.Branches) {
+			rows, err := storage.RowKeys(branch.ResourceID, branch.LockKey)
+			require.NoError(w, err)
+			for _, row := range rows {
+				want[row] = storage.Lock{XID: s.XID, BranchID: branch.ID, Status: s.Global.Status}
+			}
+		}
+		require.Equal(w, want, w.holders())
+	}
+	require.Equal(w, s, w.load(s.XID))
+	w.apply(s, finishing(protocol.StatusRollbacked))
+	require.Empty(w, w.holders())
+}
+
+// Meters are running totals, by the name of what they count.
+type Meters map[string]func() uint64
+
+// Allocations counts the allocations of the process.
+func Allocations() uint64 { return memStats().Mallocs }
+
+// AllocatedBytes counts their bytes.
+func AllocatedBytes() uint64 { return memStats().TotalAlloc }
+
+func memStats() (m runtime.MemStats) {
+	runtime.ReadMemStats(&m)
+	return m
+}
+
+// PhaseTwoIsLinear checks that committing or rolling back ten times the branches, one by one, costs about ten times
+// as much. The store must be empty.
+func PhaseTwoIsLinear(t *testing.T, store storage.Store, meters Meters) {
+	w := &world{T: t, store: store}
+	for _, status := range []protocol.GlobalStatus{protocol.StatusCommitting, protocol.StatusRollbacking} {
+		few, many := w.phaseTwo(status, 40, meters), w.phaseTwo(status, 400, meters)
+		for name := range meters {
+			t.Logf("%s, %s: %d and %d", status, name, few[name], many[name])
+			if many[name] > 20*few[name] {
+				t.Errorf("%s, %s: ten times the branches cost more than twenty times as much", status, name)
+			}
+		}
+	}
+}
+
+// phaseTwo ends a transaction with n branches as the coordinator does, and returns the cost.
+func (w *world) phaseTwo(status protocol.GlobalStatus, n int, meters Meters) map[string]uint64 {
+	keys := make([]string, n)
+	for i := range keys {
+		keys[i] = fmt.Sprint("t:", i)
+	}
+	s, cost := w.begin(keys...), make(map[string]uint64)
+	for name, read := range meters {
+		cost[name] = read()
+	}
+	decided, commits := s.Global, status == protocol.StatusCommitting
+	decided.Status = status
+	s = w.apply(s, &storage.Batch{Global: &decided, UnlockAll: commits})
+	for len(s.Branches) > 1 {
+		done := s.Branches[len(s.Branches)-1].ID
+		if commits {
+			done = s.Branches[0].ID
+		}
+		s = w.apply(s, &storage.Batch{Global: &decided, Remove: []int64{done}})
+	}
+	w.apply(s, finishing(protocol.StatusFinished))
+	for name, read := range meters {
+		cost[name] = read() - cost[name]
+	}
+	return cost
+}
