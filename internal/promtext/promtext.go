@@ -1,27 +1,24 @@
-// Package promtext reads what a server publishes for Prometheus.
-//
-// Job: fetch a metrics page and turn its text into numbers by name.
-// Owner: qiao bench and qiao demo, which look at a server from outside.
-// It must not know: which metrics there are.
+// Package promtext fetches the Prometheus metrics of a server, summed by name.
 package promtext
 
 import (
-	"bufio"
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
-	"strconv"
-	"strings"
+	"slices"
 	"time"
+
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 )
 
 // Limits of one page.
 const (
 	timeout  = time.Minute // what is measured may be busy
 	maxBytes = 4 << 20
-	maxLine  = 1 << 20
 )
 
 // Values are samples by metric name; those of one name that differ in labels
@@ -60,38 +57,15 @@ func FetchBy(ctx context.Context, secure Dialer, url string) (Values, error) {
 
 // Parse reads the text format.
 func Parse(r io.Reader) (Values, error) {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(r)
+	if err != nil {
+		return nil, err
+	}
+	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
 	values := Values{}
-	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, maxLine)
-	for lines.Scan() {
-		if line := lines.Text(); line != "" && line[0] != '#' {
-			name, value, err := sample(line)
-			if err != nil {
-				return nil, err
-			}
-			values[name] += value
-		}
+	for _, sample := range samples {
+		values[string(sample.Metric[model.MetricNameLabel])] += float64(sample.Value)
 	}
-	return values, lines.Err()
-}
-
-// sample takes apart "name 1" or "name{label="x"} 1 timestamp".
-func sample(line string) (name string, value float64, err error) {
-	bad := func() (string, float64, error) { return "", 0, fmt.Errorf("not a sample: %.80q", line) }
-	name, rest, _ := strings.Cut(line, " ")
-	if i := strings.IndexByte(line, '{'); i >= 0 {
-		end := strings.LastIndexByte(line, '}')
-		if end < i {
-			return bad()
-		}
-		name, rest = line[:i], line[end+1:]
-	}
-	fields := strings.Fields(rest)
-	if len(fields) == 0 {
-		return bad()
-	}
-	if value, err = strconv.ParseFloat(fields[0], 64); err != nil {
-		return bad()
-	}
-	return name, value, nil
+	return values, err
 }
