@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 
 // Nodes are killed, frozen, cut off, and lose their disks while two shops work. make chaos does more of it.
 func TestChaos(t *testing.T) {
+	testenv.Integration(t)
 	c := chaos{Seed: 261, Nodes: 3, Strikes: 4, Modes: []string{"at", "tcc"}, Program: testenv.DemoProgram(t), Dir: t.TempDir()}
 	var said strings.Builder
 	err := c.run(t.Context(), &said)

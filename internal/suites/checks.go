@@ -11,8 +11,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-
-	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
@@ -23,21 +21,9 @@ func lint(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	check(ctx, r, modules, inProgress(r))
+	check(ctx, r, modules, func(string) []string { return nil })
 	tests{module: ".", packages: []string{"./internal/tidy"}}.run(ctx, r)
 	return nil
-}
-
-// inProgress is how the checks of work in progress want the packages compiled: those of the root module as make check
-// tests them, without the race detector; those of the others, which it does not test, as make test has compiled them.
-func inProgress(r *report) (flags func(module string) []string) {
-	race := raceDetector(r)
-	return func(module string) []string {
-		if module == "." {
-			return nil
-		}
-		return testenv.RaceFlags(module, race)
-	}
 }
 
 // check runs the checks of the source, those of one module after the other. They want the packages compiled

@@ -1,10 +1,5 @@
 //go:build unix
 
-// Suites runs what must hold of the tree: the checks of its source and the tests of all
-// its modules.
-//
-// Job: start the servers that the tests share, run checks and tests side by side, tell
-// while they run how far they are, and close with what failed, why, and how to repeat it.
-// Owner: make test, make check, make lint and make flaky.
-// It must not know: what a test tests.
+// Suites runs the checks and tests of make test, make integration, make lint and make flaky. It starts the servers that
+// tests share, shows progress, and ends with what failed and the command that repeats it.
 package main

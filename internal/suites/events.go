@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 // event is a line of go test -json, as go doc test2json tells.
@@ -105,7 +108,9 @@ func (r *report) testEvent(s *suite, e event) {
 	case "skip":
 		r.skipped++
 		reason, _, _ := strings.Cut(s.output[e.Test].String(), "--- SKIP")
-		if !strings.Contains(reason, "NOT RUN: ") { // which is told once for all
+		if strings.Contains(reason, testenv.IntegrationSkip) {
+			r.integration++
+		} else if !strings.Contains(reason, "NOT RUN: ") { // which is told once for all
 			r.left = append(r.left, fmt.Sprintf("NOT RUN: %s: %s", short, strings.TrimSpace(reason)))
 		}
 	case "fail":
@@ -169,6 +174,9 @@ func (t tests) repeat(pkg, test string) string {
 		path = strings.TrimPrefix(path, "/"+t.module)
 	}
 	words = append(append(words, t.flags...), "."+path)
+	if slices.Contains(t.environment, integration) {
+		words = slices.Insert(words, 0, integration)
+	}
 	if test != "" {
 		words = append(words, "-run", pattern(test))
 	}

@@ -43,7 +43,7 @@ func testAgain(ctx context.Context, r *report, args []string) error {
 	if err != nil {
 		return err
 	}
-	environment, err := prepare(ctx, r)
+	environment, err := prepare(ctx, r, startServers)
 	if err != nil {
 		return err
 	}

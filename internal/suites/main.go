@@ -13,10 +13,10 @@ import (
 
 const usage = `Run this at the root of the tree: suites VERB
 
-  test    the checks, and all tests of all modules
-  check   the checks, and the tests that need no server and no Java
-  lint    the checks alone
-  flaky   the tests of changed packages, again and again on busy processors`
+  test         the tests that need Go alone
+  integration  the checks, and all tests of all modules, with real servers and the race detector
+  lint         the checks alone
+  flaky        the tests of changed packages, again and again on busy processors`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -32,7 +32,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	verbs := map[string]func(context.Context, *report, []string) error{
-		"test": testAll, "check": testQuickly, "lint": lint, "flaky": testAgain,
+		"test": testUnit, "integration": testAll, "lint": lint, "flaky": testAgain,
 	}
 	switch {
 	case len(args) > 0 && args[0] == burnVerb:

@@ -38,6 +38,7 @@ type report struct {
 	suites                  map[string]*suite // that are at work, by import path
 	builds                  map[string]string // what compilers said, by import path
 	passed, failed, skipped int
+	integration             int // skipped tests that belong to make integration
 	remembered              int // packages whose tests had no reason to run again
 	failures                []failure
 	took                    []timing
@@ -253,6 +254,9 @@ func (r *report) sayRemembered() {
 func (r *report) sayLeft() {
 	text, _ := os.ReadFile(r.path("not-run")) // it is there when something is missing
 	left := append(r.left, strings.Split(strings.TrimSpace(string(text)), "\n")...)
+	if r.integration > 0 {
+		left = append(left, fmt.Sprintf("%d tests need servers, other tools or minutes: make integration runs them", r.integration))
+	}
 	slices.Sort(left)
 	left = slices.DeleteFunc(slices.Compact(left), func(line string) bool { return line == "" })
 	if len(left) > 0 {

@@ -182,3 +182,15 @@ func TestNothingOutlivesTheRun(t *testing.T) {
 	_, err = io.ReadAll(file)
 	require.NoError(t, err, "the end comes when nobody has the file open any more")
 }
+
+func TestTheSummaryCountsIntegrationTests(t *testing.T) {
+	r, out := newTestReport(t)
+	for _, test := range []string{"TestA", "TestB/MySQL"} {
+		require.NoError(t, r.event(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip}))
+		require.NoError(t, r.event(tests{}, event{Action: "skip", Package: ours, Test: test}))
+	}
+	require.NoError(t, r.close(nil))
+	require.Contains(t, out.String(), "\n2 tests need servers")
+	require.Contains(t, out.String(), "\n0 passed, 0 failed, 2 skipped")
+	require.Equal(t, "QIAO_INTEGRATION=1 go test -count=1 ./tm", tests{module: ".", environment: []string{integration}}.repeat(ours+"/tm", ""))
+}

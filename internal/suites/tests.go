@@ -52,7 +52,7 @@ type tests struct {
 	count int
 }
 
-// testAll is make test. The tests of the other modules mostly wait, so they begin at once, beside those of the root
+// testAll is make integration. The tests of the other modules mostly wait, so they begin at once, beside those of the root
 // module; the checks and the sequential tests only compute, and fill the gaps.
 func testAll(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
@@ -64,10 +64,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 		return err
 	}
 	oneByOne, packages := divide(packages)
-	race, count := raceDetector(r), 0
-	if os.Getenv("CI") != "" {
-		count = 1 // CI believes no result but its own
-	}
+	race, count := raceDetector(r), runs()
 	others := make(chan string, len(modules))
 	for _, m := range longestFirst(modules[1:]) {
 		others <- m
@@ -84,21 +81,18 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	defer close(ready)
 	running.Go(func() {
 		check(ctx, r, modules, func(module string) []string { return testenv.RaceFlags(module, race) })
-		r.step("no known vulnerabilities", func() (string, error) { return output(ctx, "script/vulnerabilities", "-scan", "package") })
 		if environment, ok := <-ready; ok {
 			testBeside(ctx, r, tests{module: ".", packages: oneByOne, environment: environment, count: count})
 			testOthers(environment)
 		}
 	})
-	environment, err := prepare(ctx, r)
+	environment, err := prepare(ctx, r, startServers)
 	if err != nil {
 		return err
 	}
 	ready <- environment
 	running.Go(func() { testOthers(environment) })
-	t := tests{module: ".", packages: longestFirst(packages), flags: race, environment: environment, count: count}
-	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+2)}
-	t.run(ctx, r)
+	testRoot(ctx, r, tests{module: ".", packages: packages, flags: race, environment: environment, count: count})
 	testOthers(environment)
 	return nil
 }
@@ -109,9 +103,9 @@ func testBeside(ctx context.Context, r *report, t tests) {
 	t.run(ctx, r)
 }
 
-// prepare starts the servers that the tests share and links the program that many of them
+// prepare starts the servers that the tests share, if any, and links the program that many of them
 // run. It returns the environment that names them, and that tells what else has changed.
-func prepare(ctx context.Context, r *report) (environment []string, err error) {
+func prepare(ctx context.Context, r *report, servers func() ([]string, error)) (environment []string, err error) {
 	tree, err := treeHash()
 	if err != nil {
 		return nil, err
@@ -125,10 +119,12 @@ func prepare(ctx context.Context, r *report) (environment []string, err error) {
 			return text, err
 		})
 	}()
-	r.step("start the database servers that the tests share", func() (string, error) {
-		environment, err = testenv.StartShared()
-		return "", err
-	})
+	if servers != nil {
+		r.step("start the database servers that the tests share", func() (string, error) {
+			environment, err = servers()
+			return "", err
+		})
+	}
 	<-built
 	races := r.path("races-of-others")
 	err = errors.Join(err, os.WriteFile(races, []byte(testenv.RacesOfOthers), 0o644))
@@ -136,6 +132,14 @@ func prepare(ctx context.Context, r *report) (environment []string, err error) {
 	environment = append(environment, "GORACE=atexit_sleep_ms=0 suppressions="+races+" "+os.Getenv("GORACE"), testenv.TreeVariable+"="+tree)
 	return append(environment, programs...), err
 }
+
+// startServers returns the environment of the integration tests.
+func startServers() (environment []string, err error) {
+	environment, err = testenv.StartShared()
+	return append(environment, integration), err
+}
+
+const integration = testenv.IntegrationVariable + "=1"
 
 // buildProgram returns the variables that name copies of the program, which stay as they
 // are. The program itself stays, too, so that go need not link it again.

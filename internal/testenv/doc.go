@@ -1,8 +1,5 @@
-// Package testenv gives tests real servers.
+// Package testenv gives tests real servers, and decides which tier a test belongs to (see Integration).
 //
-// Job: start a database server of each kind once per test process, hand each
-// test a fresh database on it, and see to it that nothing outlives the process;
-// decide in one place what happens when a machine lacks a server.
-// Owner: tests only; no program imports it.
-// It must not know: what is tested.
+// A database server starts once for each test process, or is shared by make integration. Each test gets a fresh database
+// on it, and nothing outlives the process.
 package testenv

@@ -17,6 +17,7 @@ import (
 // compiler or Maven.
 func NeedJava(t testing.TB) {
 	t.Helper()
+	Integration(t)
 	for _, tool := range []string{"java", "javac", "mvn"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			Missing(t, tool, "apt-get install openjdk-17-jdk-headless maven")

@@ -23,14 +23,15 @@ func Missing(t testing.TB, what, remedy string) {
 }
 
 // LeftTo ends a test that another command runs, because it takes long or needs what takes long to get. The summary of
-// make test names it.
+// make integration names it.
 func LeftTo(t testing.TB, command string) {
 	t.Helper()
+	Integration(t)
 	t.Skip(command + " runs it")
 }
 
 // ReportVariable names the environment variable that names a file: what is missing is
-// written there, and make test prints it in its closing summary.
+// written there, and make integration prints it in its closing summary.
 const ReportVariable = "QIAO_SKIP_REPORT"
 
 func report(line string) error {
@@ -46,11 +47,4 @@ func report(line string) error {
 	return errors.Join(err, file.Close())
 }
 
-func required() bool {
-	for _, name := range []string{"QIAO_REQUIRE_ALL", "CI"} {
-		if v := os.Getenv(name); v != "" && v != "0" && v != "false" {
-			return true
-		}
-	}
-	return false
-}
+func required() bool { return isSet("QIAO_REQUIRE_ALL") || isSet("CI") }

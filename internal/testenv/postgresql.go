@@ -52,6 +52,7 @@ func PostgreSQL(t testing.TB) (dsn string) {
 
 func postgreSQLDatabase(t testing.TB, start func() (*url.URL, error), remedy string) (dsn string) {
 	t.Helper()
+	Integration(t)
 	server, err := start()
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "PostgreSQL", remedy+", or set "+PostgreSQLVariable+" to a running server")

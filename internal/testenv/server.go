@@ -85,6 +85,7 @@ func (s sharedServer) own() sharedServer {
 // database makes a database for one test.
 func (s sharedServer) database(t testing.TB) (dsn string) {
 	t.Helper()
+	Integration(t)
 	server, err := s.config()
 	if errors.Is(err, errNotInstalled) {
 		remedy := s.remedy

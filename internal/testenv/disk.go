@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -22,6 +24,7 @@ type Disk struct {
 // ends as with Missing: it takes root.
 func SmallDisk(t testing.TB, mib int) *Disk {
 	t.Helper()
+	Integration(t)
 	dir, err := os.MkdirTemp("", "qiao-disk-")
 	if err != nil {
 		t.Fatal(err)
@@ -31,15 +34,15 @@ func SmallDisk(t testing.TB, mib int) *Disk {
 			t.Error(err)
 		}
 	})
-	err = syscall.Mount("tmpfs", dir, "tmpfs", 0, fmt.Sprintf("size=%dm,mode=1777", mib))
-	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EACCES) {
-		Missing(t, fmt.Sprintf("a file system of its own (%v)", err), "run the tests as root")
+	err = mountTmpfs(dir, mib)
+	if errors.Is(err, syscall.EPERM) || errors.Is(err, syscall.EACCES) || errors.Is(err, errors.ErrUnsupported) {
+		Missing(t, fmt.Sprintf("a file system of its own (%v)", err), "run the tests as root, on Linux")
 	}
 	if err != nil {
 		t.Fatalf("mount a file system: %v", err)
 	}
 	t.Cleanup(func() {
-		if err := syscall.Unmount(dir, syscall.MNT_DETACH); err != nil {
+		if err := unmount(dir); err != nil {
 			t.Error(err)
 		}
 	})

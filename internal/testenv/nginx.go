@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -14,6 +16,7 @@ import (
 // that stands in the text for "listen 8080".
 func Nginx(t testing.TB, text string) (address string) {
 	t.Helper()
+	Integration(t)
 	program, err := find("nginx")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "nginx", "apt-get install nginx-light")

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -25,6 +27,7 @@ type ZooKeeperServer struct {
 // Missing. Further lines of its configuration may follow.
 func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 	t.Helper()
+	Integration(t)
 	const jar = "/usr/share/java/zookeeper.jar"
 	if _, err := os.Stat(jar); err != nil {
 		Missing(t, "ZooKeeper", "apt-get install libzookeeper-java")
@@ -61,6 +64,7 @@ func ZooKeeper(t testing.TB, lines ...string) *ZooKeeperServer {
 // at which it speaks TLS with clients that have one, too.
 func ZooKeeperTLS(t testing.TB, a *Authority, name string) (address string) {
 	t.Helper()
+	Integration(t)
 	address = FreeAddress(t)
 	_, port, _ := net.SplitHostPort(address)
 	ZooKeeper(t, "secureClientPort="+port, "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory",

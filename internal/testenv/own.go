@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -9,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"testing"
 	"time"
 
@@ -33,6 +34,7 @@ type Server struct {
 // test ends as with MariaDB.
 func OwnMariaDB(t testing.TB, options ...string) (s *Server, dsn string) {
 	t.Helper()
+	Integration(t)
 	// A socket's path must be short, which that of t.TempDir may not be.
 	dir, err := os.MkdirTemp("", "qiao-mariadb-")
 	if err != nil {
@@ -65,6 +67,7 @@ func OwnMariaDB(t testing.TB, options ...string) (s *Server, dsn string) {
 // Galera starts a node of a Galera cluster of its own, and returns the DSN of an empty database on it.
 func Galera(t testing.TB) (dsn string) {
 	t.Helper()
+	Integration(t)
 	const library = "/usr/lib/galera/libgalera_smm.so"
 	if _, err := os.Stat(library); err != nil {
 		Missing(t, "Galera", "apt-get install galera-4")
@@ -77,6 +80,7 @@ func Galera(t testing.TB) (dsn string) {
 // OwnPostgreSQL is OwnMariaDB for PostgreSQL.
 func OwnPostgreSQL(t testing.TB, options ...string) (s *Server, dsn string) {
 	t.Helper()
+	Integration(t)
 	dir, err := os.MkdirTemp("", "qiao-postgresql-")
 	if err != nil {
 		t.Fatal(err)
@@ -158,7 +162,7 @@ func (s *Server) start() {
 		cmd := exec.Command(s.command[0], s.command[1:]...)
 		cmd.Dir = s.dir
 		cmd.Stdout, cmd.Stderr = log, log
-		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		cmd.SysProcAttr = diesWithParent()
 		if err := cmd.Start(); err != nil {
 			s.t.Fatal(err)
 		}

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -37,6 +39,7 @@ type NacosServer struct {
 // the test process.
 func Nacos(t testing.TB, password string) *NacosServer {
 	t.Helper()
+	Integration(t)
 	dir, err := os.MkdirTemp("", "qiao-nacos-")
 	if err != nil {
 		t.Fatal(err)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -43,6 +45,7 @@ func Etcd(t testing.TB, options ...string) *EtcdServer {
 // ReserveEtcd is Etcd, but Start starts the server.
 func ReserveEtcd(t testing.TB, options ...string) *EtcdServer {
 	t.Helper()
+	Integration(t)
 	program, err := find("etcd")
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "etcd", "apt-get install etcd-server")
@@ -137,7 +140,7 @@ func (s *EtcdServer) Start() {
 		cmd.Env = append(os.Environ(), "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH) // 3.4 wants to be told
 	}
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = diesWithParent()
 	if err := cmd.Start(); err != nil {
 		s.t.Fatal(err)
 	}

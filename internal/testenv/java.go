@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -13,7 +15,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 )
 
@@ -28,7 +29,7 @@ var quickStart = []string{"-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerial
 func Java(classpath string, arguments ...string) *exec.Cmd {
 	main := slices.IndexFunc(arguments, func(a string) bool { return !strings.HasPrefix(a, "-") })
 	cmd := exec.Command("java", slices.Concat(quickStart, sharedClasses(classpath, arguments[main]), []string{"-cp", classpath}, arguments)...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = diesWithParent()
 	return cmd
 }
 

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -96,6 +98,7 @@ func ClusterOf(t testing.TB, start func(t testing.TB, options ...string) *RedisS
 // need one, and these options.
 func startRedis(t testing.TB, find func() (string, error), lines, options []string) *RedisServer {
 	t.Helper()
+	Integration(t)
 	program, err := find()
 	if errors.Is(err, errNotInstalled) {
 		Missing(t, "Redis", "apt-get install redis-server python3-pip")

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -20,6 +22,7 @@ type NamingServer struct {
 // without one skips the test.
 func SeataNamingServer(t testing.TB) *NamingServer {
 	t.Helper()
+	Integration(t)
 	classpath := os.Getenv(NamingServerVariable)
 	if classpath == "" {
 		Missing(t, "Seata's naming server", "download Seata's release, or build it, and name its class path in "+NamingServerVariable)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -144,7 +146,7 @@ func (c *Coordinator) Restart() {
 	// Its settings are the arguments alone.
 	c.cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
 	c.cmd.Stdout, c.cmd.Stderr = log, log
-	c.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	c.cmd.SysProcAttr = diesWithParent()
 	if err := c.cmd.Start(); err != nil {
 		c.cmd = nil
 		c.t.Fatalf("start the coordinator: %v", err)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -10,7 +12,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 )
@@ -46,6 +47,7 @@ func InNamespace() bool { return os.Getenv(namespaceVariable) != "" }
 // root, or user namespaces for everybody.
 func RunInNamespace(t *testing.T, environment ...string) {
 	t.Helper()
+	Integration(t)
 	only := "^" + t.Name() + "$"
 	if _, subtests, some := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); some {
 		only += "/" + subtests
@@ -62,12 +64,11 @@ func RunInNamespace(t *testing.T, environment ...string) {
 	cmd := exec.CommandContext(t.Context(), "sh", args...)
 	// A server that the environment names cannot be reached from there.
 	cmd.Env = append(append(WithoutServers(os.Environ()), namespaceVariable+"=1", "GORACE=suppressions="+races+" "+os.Getenv("GORACE")), environment...)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	if os.Geteuid() != 0 {
-		cmd.SysProcAttr.Cloneflags |= syscall.CLONE_NEWUSER
-		cmd.SysProcAttr.UidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Geteuid(), Size: 1}}
-		cmd.SysProcAttr.GidMappings = []syscall.SysProcIDMap{{ContainerID: 0, HostID: os.Getegid(), Size: 1}}
+	attr, err := inNewNetwork()
+	if err != nil {
+		Missing(t, "a network namespace", "run the tests on Linux")
 	}
+	cmd.SysProcAttr = attr
 	out, err := cmd.CombinedOutput()
 	var ended *exec.ExitError
 	if errors.Is(err, fs.ErrPermission) || errors.As(err, &ended) && ended.ExitCode() == noNamespace {

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -24,6 +26,7 @@ type ConsulServer struct {
 // With one that sets ports.https the address is that port's.
 func Consul(t testing.TB, settings ...string) *ConsulServer {
 	t.Helper()
+	Integration(t)
 	programs, err := goProgram("consul", "github.com/hashicorp/consul", ConsulVersion)
 	if err != nil {
 		t.Fatal(err)

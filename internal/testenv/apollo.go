@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -23,6 +25,7 @@ type ApolloServer struct {
 // Apollo starts a config service for this test alone, on a database of MariaDB. A machine without one skips the test.
 func Apollo(t testing.TB) *ApolloServer {
 	t.Helper()
+	Integration(t)
 	jar := os.Getenv(ApolloVariable)
 	if jar == "" {
 		Missing(t, "Apollo", "download Apollo's release, or build it, and name its apollo-configservice.jar in "+ApolloVariable)

@@ -1,3 +1,5 @@
+//go:build unix
+
 package testenv
 
 import (
@@ -18,6 +20,7 @@ const PolarisVersion = "v1.18.1"
 // takes some minutes, and keeps it in the user's cache; so only tests that make neighbours runs may ask.
 func Polaris(t testing.TB) *NacosServer {
 	t.Helper()
+	Integration(t)
 	programs, err := goProgram("polaris", "github.com/polarismesh/polaris", PolarisVersion, "gopkg.in/yaml.v2=gopkg.in/yaml.v2@v2.2.2")
 	if err != nil {
 		t.Fatal(err)
