@@ -67,8 +67,8 @@ func TestTheCommandOfOtherModules(t *testing.T) {
 func TestSequentialPackagesStartNoGoroutine(t *testing.T) {
 	const root = "../.."
 	var packages []string
-	for _, room := range tidy.Rooms() {
-		packages = append(packages, ours+"/"+room.Path)
+	for _, row := range tidy.Packages() {
+		packages = append(packages, ours+"/"+row.Path)
 	}
 	without, with := divide(packages)
 	require.Contains(t, without, ours+"/protocol/native")

@@ -221,7 +221,7 @@ func list(ctx context.Context, args ...string) (packages []string, err error) {
 
 // sequential tells whether a package and its tests start no goroutine, so that the race
 // detector has nothing to find there and only makes them several times slower. What is not
-// here starts none if its room is pure.
+// here starts none if its package is pure.
 var sequential = map[string]bool{
 	"internal/history": false, // its tests run transactions at the same time
 	"internal/tidy":    true, "protocol/codectest": true, "protocol/wiretext": true, "server/sim": true,
@@ -231,8 +231,8 @@ var sequential = map[string]bool{
 // divide separates the sequential packages from those for the race detector.
 func divide(packages []string) (without, with []string) {
 	alone := map[string]bool{}
-	for _, room := range tidy.Rooms() {
-		alone[room.Path] = room.Pure
+	for _, row := range tidy.Packages() {
+		alone[row.Path] = row.Pure
 	}
 	maps.Copy(alone, sequential)
 	for _, pkg := range packages {

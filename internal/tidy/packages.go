@@ -9,30 +9,30 @@ import (
 	"strings"
 )
 
-// setRooms notes the table.
-func (t *tally) setRooms(rooms []Room) {
-	t.rooms = make(map[string]Room, len(rooms))
-	for _, room := range rooms {
-		if _, twice := t.rooms[room.Path]; twice {
-			t.add(room.Path, 0, "rooms", "the table has two rows for it")
+// setPackages notes the table.
+func (t *tally) setPackages(rows []Package) {
+	t.rows = make(map[string]Package, len(rows))
+	for _, row := range rows {
+		if _, twice := t.rows[row.Path]; twice {
+			t.add(row.Path, 0, "layers", "the table has two rows for it")
 		}
-		t.rooms[room.Path] = room
+		t.rows[row.Path] = row
 	}
 }
 
-// mayImport lists what a room may import: the rooms above it, and theirs.
-func (t *tally) mayImport(room Room) map[string]bool {
-	allowed := map[string]bool{}
+// mayImport lists what a package may import: the packages above it, and theirs.
+func (t *tally) mayImport(row Package) map[string]bool {
+	allowed := map[string]bool{"internal/backoff": true}
 	var add func(names []string)
 	add = func(names []string) {
 		for _, name := range names {
 			if !allowed[name] {
 				allowed[name] = true
-				add(t.rooms[name].Above)
+				add(t.rows[name].Imports)
 			}
 		}
 	}
-	add(room.Above)
+	add(row.Imports)
 	return allowed
 }
 
@@ -43,25 +43,25 @@ func (t *tally) checkPackages() {
 			continue // the generator decides what is in it
 		}
 		t.checkDoc(dir, p)
-		room, ok := t.rooms[dir]
+		row, ok := t.rows[dir]
 		if !ok {
-			t.add(dir, 0, "rooms", "the package is not in the table: give it a row in internal/tidy/rooms.go")
+			t.add(dir, 0, "layers", "the package is not in the table: give it a row in internal/tidy/layers.go")
 			continue
 		}
-		allowed := t.mayImport(room)
+		allowed := t.mayImport(row)
 		for _, file := range p.files {
 			if file.test {
 				continue
 			}
 			t.checkImports(file, allowed)
-			if room.Pure {
+			if row.Pure {
 				t.checkPurity(file)
 			}
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(t.rooms)) {
+	for _, name := range slices.Sorted(maps.Keys(t.rows)) {
 		if t.packages[name] == nil {
-			t.add(name, 0, "rooms", "the table has a row for it, the tree has no such package")
+			t.add(name, 0, "layers", "the table has a row for it, the tree has no such package")
 		}
 	}
 }
@@ -74,9 +74,9 @@ func (t *tally) checkDoc(dir string, p *pkg) {
 
 func (t *tally) checkImports(file sourceFile, allowed map[string]bool) {
 	for _, spec := range file.ast.Imports {
-		room, ours := strings.CutPrefix(importPath(spec), t.module+"/")
-		if ours && !allowed[room] && !allowed["*"] {
-			t.add(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), room)
+		row, ours := strings.CutPrefix(importPath(spec), t.module+"/")
+		if ours && !allowed[row] && !allowed["*"] {
+			t.add(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), row)
 		}
 	}
 }

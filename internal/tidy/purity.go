@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// impureImports lists packages that bring what a pure room has not.
+// impureImports lists packages that bring what a pure package has not.
 var impureImports = []string{
 	"crypto/rand", "io/ioutil", "log", "log/slog", "math/rand", "math/rand/v2", "net", "net/http", "os", "os/exec",
 	"os/signal", "runtime", "sync", "sync/atomic", "syscall", "testing/synctest",
@@ -21,11 +21,11 @@ var impureCalls = map[string][]string{
 func (t *tally) checkPurity(file sourceFile) {
 	for _, spec := range file.ast.Imports {
 		if name := importPath(spec); slices.Contains(impureImports, name) {
-			t.add(file.name, t.line(spec.Pos()), "purity", "a pure room may not import %s", name)
+			t.add(file.name, t.line(spec.Pos()), "purity", "a pure package may not import %s", name)
 		}
 	}
 	impure := func(n ast.Node, what string) {
-		t.add(file.name, t.line(n.Pos()), "purity", "a pure room has no %s", what)
+		t.add(file.name, t.line(n.Pos()), "purity", "a pure package has no %s", what)
 	}
 	ast.Inspect(file.ast, func(n ast.Node) bool {
 		switch n := n.(type) {

@@ -25,24 +25,24 @@ func rewriting() bool {
 }
 
 func TestTheTreeIsTidy(t *testing.T) {
-	findings, err := Check(os.DirFS(root), module, Rooms())
+	findings, err := Check(os.DirFS(root), module, Packages())
 	require.NoError(t, err)
 	for _, f := range findings {
 		t.Error(f)
 	}
 }
 
-func TestDocumentShowsTheTableOfRooms(t *testing.T) {
-	const path = root + "/ARCHITECTURE.md"
+func TestDocumentShowsTheTableOfPackages(t *testing.T) {
+	const path = root + "/docs/source.md"
 	have, err := os.ReadFile(path)
 	require.NoError(t, err)
-	want, err := withTable(string(have), Table(Rooms()))
+	want, err := withTable(string(have), Table(Packages()))
 	require.NoError(t, err)
 	if rewriting() {
 		require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
 		return
 	}
-	require.Equal(t, want, string(have), "the table of rooms is stale: run make docs")
+	require.Equal(t, want, string(have), "the table of packages is stale: run make docs")
 }
 
 // Each rule turns red on a tree that breaks it, and stays silent on one that
@@ -50,13 +50,13 @@ func TestDocumentShowsTheTableOfRooms(t *testing.T) {
 func TestRules(t *testing.T) {
 	datadriven.Walk(t, "testdata/rules", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			var rooms []Room
+			var rows []Package
 			for _, arg := range d.CmdArgs {
-				room := Room{Path: arg.Key, Above: arg.Vals}
-				room.Path, room.Pure = strings.CutSuffix(arg.Key, "!")
-				rooms = append(rooms, room)
+				row := Package{Path: arg.Key, Imports: arg.Vals}
+				row.Path, row.Pure = strings.CutSuffix(arg.Key, "!")
+				rows = append(rows, row)
 			}
-			findings, err := Check(files(d.Input), "example.org/m", rooms)
+			findings, err := Check(files(d.Input), "example.org/m", rows)
 			require.NoError(t, err)
 			var b strings.Builder
 			for _, f := range findings {

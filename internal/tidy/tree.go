@@ -31,9 +31,9 @@ func (f Finding) String() string {
 // Check reads the tree and returns every breach, in the order of the files.
 // Module is the tree's module path. The error tells of files that cannot be
 // read or parsed.
-func Check(tree fs.FS, module string, rooms []Room) ([]Finding, error) {
+func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 	t := &tally{module: module, fset: token.NewFileSet(), packages: map[string]*pkg{}}
-	t.setRooms(rooms)
+	t.setPackages(rows)
 	err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -80,7 +80,7 @@ type sourceFile struct {
 // tally collects findings while the tree is read.
 type tally struct {
 	module   string
-	rooms    map[string]Room
+	rows     map[string]Package
 	fset     *token.FileSet
 	packages map[string]*pkg
 	findings []Finding

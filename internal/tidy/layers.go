@@ -1,26 +1,27 @@
 package tidy
 
-// Room is one package and what it may lean on.
-type Room struct {
+// Package is one package and what it may lean on.
+type Package struct {
 	// Path is the package's directory in the module.
 	Path string
-	// Pure rooms have no goroutine, channel, mutex, clock, random source, I/O
+	// Pure packages have no goroutine, channel, mutex, clock, random source, I/O
 	// or log.
 	Pure bool
-	// Job is the room's one job, for ARCHITECTURE.md.
+	// Job is the package's one job, for docs/source.md.
 	Job string
-	// Above names the rooms that it may import, and with each of them the rooms
+	// Imports names the packages that it may import, and with each of them the packages
 	// that that one may import. Tests may import more.
-	Above []string
+	Imports []string
 }
 
-// Rooms is the table of rooms. A package that is not in it fails the test, and
-// so does a row without a package. ARCHITECTURE.md shows it (make docs).
+// Packages is the table of packages. A package that is not in it fails the test, and
+// so does a row without a package. docs/source.md shows it (make docs).
 //
 //tidy:long a table
-func Rooms() []Room {
+func Packages() []Package {
 	const pure = true
-	return []Room{
+	return []Package{
+		{".", false, "the first page of the API documentation", nil},
 		{"protocol", pure, "messages, statuses and result codes as plain values", []string{"protocol/xid"}},
 		{"protocol/xid", false, "the XID: its form, its key in a context, its header and attachment names", nil},
 		{"protocol/frame", pure, "the frame: header, maximum length, head map", nil},
@@ -204,7 +205,7 @@ func Rooms() []Room {
 		{"internal/failover", false, "has the nodes, links and disks of a cluster fail under load; measures, and checks the books",
 			[]string{"client", "samples/shop/play", "storage/disk"}},
 		{"internal/upgrade", false, "tests that this version supports everything that earlier releases offered and stored", nil},
-		{"internal/tidy", false, "checks the source tree: rooms, purity, sizes, documents", nil},
+		{"internal/tidy", false, "checks the source tree: imports, purity, sizes, documents", nil},
 		{"internal/certs", false, "reads certificates from files, again when these change; makes a test authority", nil},
 		{"internal/child", false, "runs a program as a process: start, wait, kill, stop", nil},
 		{"internal/demo", false, "the program of make demo: qiao demo without the parts that it does not need", []string{"server/daemon", "samples/shop/play"}},
@@ -235,6 +236,7 @@ func Rooms() []Room {
 		{"internal/jaeger", false, "tests that transactions are seen in a real Jaeger; a module of its own", nil},
 		{"internal/inflight", false, "tracks the writes and calls that a commit has to wait for", nil},
 		{"internal/phasetwo", false, "marks the context in which a client handles a phase-two request", []string{"internal/exactjson"}},
+		{"internal/backoff", pure, "the delays of exponential back-off; every package may import it", nil},
 		{"internal/tracing", false, "spans of OpenTelemetry for what the SDK does", nil},
 		{"internal/tracing/onetrace", false, "tests that a transaction is a part of its caller's trace, whichever framework carries the calls",
 			[]string{"client", "server/servertest"}},
