@@ -1,7 +1,7 @@
-# The verbs of the tree. Each does what its line says, on a machine with Go only.
+# Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops test check flaky race lint fuzz codecs sim mutants faults history kills failover chaos upgrade beside neighbours newest bench overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops test integration workflows check flaky race lint fuzz codecs sim mutants faults history kills failover chaos upgrade beside neighbours newest bench overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -30,8 +30,11 @@ BASE ?=
 PACKAGES ?=
 FLAKY ?=
 
-help: ## list the verbs
-	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-7s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+# The long runs consist of integration tests. make test turns these off again.
+export QIAO_INTEGRATION := 1
+
+help: ## list the targets
+	@awk -F ':.*## ' '/^[a-z]+:.*## / {printf "  make %-11s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 build: ## build bin/qiao
 	go build -trimpath -o bin/qiao ./cmd/qiao
@@ -51,11 +54,16 @@ shop: ## a shop in Go and Java and the path of each transaction; SHOP='--rpc grp
 shops: ## the shop in every mix of transport, mode and languages (needs Maven)
 	go test -count=1 -timeout 60m -v ./samples/shop/play -every
 
-test: ## everything that must hold before a commit, with the race detector; installs what it needs where it may
+test: ## the tests that need Go alone
 	@script/test test
 
-check: ## for work in progress: lint, and the tests that need no server and no Java; minutes less than make test
-	@script/test check
+integration: ## lint and all tests, with real servers, Java, a browser and the race detector; says what it will install first
+	@script/test integration
+
+check: lint test ## lint and test
+
+workflows: ## check .github/workflows
+	go run github.com/rhysd/actionlint/cmd/actionlint@v1.7.12
 
 flaky: ## tests of the packages that differ from BASE, repeated on busy processors; PACKAGES='./saga ./tm' names others, PACKAGES=./... all
 	@script/test flaky $(if $(BASE),-base '$(BASE)') $(if $(PACKAGES),-packages '$(PACKAGES)') $(FLAKY)
@@ -94,10 +102,11 @@ kills: ## kill -9 of processes that write to the store and of sessions with XA b
 beside: ## our coordinator and a Java one on the same tables of MariaDB and MySQL, moved to and fro under load for BESIDE each (needs Maven)
 	go test -count=1 -timeout 2h -v ./internal/sidebyside -long $(BESIDE)
 
-neighbours: ## the suites on servers that take long to get (Consul, Polaris, a Nacos-compatible one, Pixiu, Jaeger): compiled once, for up to half an hour, into the user's cache (needs cargo and Maven); on Seata's naming server and Apollo, if QIAO_TEST_SEATA_NAMINGSERVER is the class path of the one and QIAO_TEST_APOLLO the apollo-configservice.jar of the other
+neighbours: ## the suites on servers that take long to get (Consul, Polaris, a Nacos-compatible one, Pixiu, Jaeger): compiled once, for up to half an hour, into the user's cache (needs cargo and Maven); on an envoy on the PATH; on Seata's naming server and Apollo, if QIAO_TEST_SEATA_NAMINGSERVER is the class path of the one and QIAO_TEST_APOLLO the apollo-configservice.jar of the other
 	go test -count=1 -timeout 2h -v ./client/naming/nacos -neighbours
 	go test -count=1 -timeout 1h -v ./client/naming/namingserver ./client/naming/consul ./client/centre/apollo -neighbours
 	go test -count=1 -timeout 1h -v ./internal/javapeer -run 'InOtherRegistries|InANamingServer|InApollo' -neighbours
+	QIAO_TEST_ENVOY=1 go test -count=1 -v ./client/http ./client/grpc -run Envoy
 	go -C client/rocketmq test -count=1 -timeout 1h -v . -neighbours
 	go -C client/pixiu mod tidy -diff
 	go -C internal/jaeger mod tidy -diff
@@ -149,5 +158,5 @@ installs: ## a release as users get it: each module fetched and compiled, the .d
 vulns: ## known vulnerabilities in what Qiao calls; fails, and says so, where it cannot look
 	@script/vulnerabilities
 
-clean: ## remove what the verbs built
+clean: ## remove what the targets built
 	rm -rf bin dist .cache
