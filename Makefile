@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops test integration workflows check flaky race lint fuzz codecs sim mutants faults history kills failover chaos upgrade beside neighbours newest bench overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops test integration workflows check flaky race lint fuzz codecs sim mutants faults history kills failover chaos upgrade promise beside neighbours newest bench overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -20,6 +20,7 @@ HISTORY ?=
 FAILOVER ?=
 CHAOS ?=
 FROM ?= 684ec48
+PROMISE ?=
 VERSION ?=
 PLATFORMS ?=
 # The Go version of releases, whichever is installed: its standard library is a part of the programs, and has no known
@@ -125,6 +126,10 @@ chaos: ## nodes killed, frozen, cut apart and out of disk while shops of all mod
 
 upgrade: ## a cluster of three and a server alone go from the program of commit FROM to this one under load, without a failed request
 	go run ./internal/failover -upgrade-from $(FROM) -callers 16
+
+promise: ## each release's own black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a part
+	@script/ensure-test-servers >&2
+	@go run -trimpath ./script/promise $(PROMISE)
 
 bench: build ## the server's speed at 1, 64 and 256 callers beside the ceiling of this machine
 	@script/bench $(BENCH)

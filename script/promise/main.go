@@ -1,0 +1,138 @@
+//go:build unix
+
+// Promise runs each release's own black-box tests, examples and samples against the working tree.
+// It is make promise; docs/packages.md describes it.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/pflag"
+
+	"github.com/qiao-tx/qiao/internal/upgrade"
+)
+
+const usage = `Runs each release's own black-box tests, examples and samples against the working tree.
+It fails if the results differ from script/promise/releases/COMMIT.yaml.
+
+Usage, at the root of a clone with its history:
+  go run ./script/promise [flags]
+
+Examples:
+  make promise
+  make promise PROMISE='--release 684ec48 --package tm,rm/...'
+
+Flags:
+`
+
+type options struct {
+	releases, packages      []string
+	jobs                    int
+	compileOnly, keep, json bool
+}
+
+func main() {
+	var o options
+	pflag.StringSliceVar(&o.releases, "release", nil, "only the releases with these `commits`")
+	pflag.StringSliceVar(&o.packages, "package", nil, "only these `packages`, such as tm or saga/...")
+	pflag.IntVar(&o.jobs, "jobs", runtime.NumCPU()+2, "how many packages run at once")
+	pflag.BoolVar(&o.compileOnly, "compile-only", false, "compile the tests without running them")
+	pflag.BoolVar(&o.keep, "keep", false, "keep the temporary trees, to repeat a test there with go test")
+	pflag.BoolVar(&o.json, "json", false, "print the report as JSON")
+	pflag.Usage = func() { fmt.Fprint(os.Stderr, usage, pflag.CommandLine.FlagUsages()) }
+	pflag.Parse()
+	log.SetFlags(0)
+	if pflag.NArg() > 0 || o.jobs < 1 {
+		log.Print("promise: want only flags, and at least one job: see --help")
+		os.Exit(2)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	err := run(ctx, o)
+	stop()
+	if err != nil {
+		log.Fatal("promise: ", err)
+	}
+}
+
+func run(ctx context.Context, o options) error {
+	scratch, err := os.MkdirTemp("", "qiao-promise-")
+	if err != nil {
+		return err
+	}
+	if o.keep {
+		log.Print("the trees are in ", scratch)
+	} else {
+		defer os.RemoveAll(scratch)
+	}
+	releases, err := prepare(ctx, scratch, o)
+	if err != nil {
+		return err
+	}
+	qiao, err := presentProgram()
+	if err != nil {
+		return err
+	}
+	if !o.compileOnly {
+		log.Print("building qiao")
+		if _, err := output(command(ctx, ".", "go", "build", "-o", qiao, "./cmd/qiao")); err != nil {
+			return err
+		}
+	}
+	// The releases' test helpers read these. No test may skip because a server is missing.
+	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1"}
+	runner{o.jobs, o.compileOnly, env}.runAll(ctx, releases)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if o.json {
+		err = json.NewEncoder(os.Stdout).Encode(releases)
+	} else {
+		printReport(os.Stdout, releases)
+	}
+	if slices.ContainsFunc(releases, (*release).failed) {
+		return errors.New("results differ from what is expected: docs/packages.md says what to do")
+	}
+	return err
+}
+
+// prepare builds the tree of each selected release below scratch.
+func prepare(ctx context.Context, scratch string, o options) (releases []*release, err error) {
+	known, err := upgrade.Releases(".")
+	if err != nil {
+		return nil, fmt.Errorf("run this at the root of the repository: %w", err)
+	}
+	for _, commit := range o.releases {
+		if !slices.Contains(known, commit) {
+			return nil, fmt.Errorf("unknown release %q: want %s", commit, strings.Join(known, " or "))
+		}
+	}
+	unmatched := slices.Clone(o.packages)
+	for _, commit := range known {
+		if len(o.releases) > 0 && !slices.Contains(o.releases, commit) {
+			continue
+		}
+		r, err := checkOut(ctx, commit, filepath.Join(scratch, commit), o.packages)
+		if err != nil {
+			return nil, fmt.Errorf("release %s: %w", commit, err)
+		}
+		for _, s := range r.Suites {
+			unmatched = slices.DeleteFunc(unmatched, func(pattern string) bool { return matchPackage(s.Package, pattern) })
+		}
+		releases = append(releases, r)
+	}
+	if len(unmatched) > 0 {
+		return nil, fmt.Errorf("%s has no black-box tests: name a sample or a package of docs/packages.md", unmatched[0])
+	}
+	return releases, nil
+}

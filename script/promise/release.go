@@ -1,0 +1,163 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"go/ast"
+	"go/build"
+	"go/doc"
+	"go/parser"
+	"go/token"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/internal/upgrade"
+)
+
+// release has the tests of one release, in a tree with the present code.
+type release struct {
+	Commit string   `json:"release"`
+	Suites []*suite `json:"packages"`
+	// WhiteBox counts the tests inside supported packages, and all tests of the other packages.
+	WhiteBox int `json:"whiteBox"`
+	Reworded int `json:"rewordedMessages"`
+}
+
+// checkOut builds the release's tree and selects the tests of the given packages, or of all.
+func checkOut(ctx context.Context, commit, tree string, packages []string) (*release, error) {
+	stem := "script/promise/releases/" + commit
+	text, err := os.ReadFile(stem + ".yaml")
+	if err != nil {
+		return nil, err
+	}
+	expected, err := parseExpectations(text)
+	if err != nil {
+		return nil, fmt.Errorf("%s.yaml: %w", stem, err)
+	}
+	supported, err := upgrade.Supported(".")
+	if err != nil {
+		return nil, err
+	}
+	files, err := combine(ctx, commit, tree)
+	if err != nil {
+		return nil, err
+	}
+	if err := applyPatch(ctx, tree, stem+".patch"); err != nil {
+		return nil, err
+	}
+	selected := func(dir string) bool { return len(packages) == 0 || matchPackage(dir, packages...) }
+	r := &release{Commit: commit}
+	for dir, messages := range expected.Reworded {
+		if err := reword(tree, files, dir, messages); err != nil {
+			return nil, err
+		}
+		if selected(dir) {
+			r.Reworded += len(messages)
+		}
+	}
+	for _, name := range slices.DeleteFunc(files, isSupportFile) {
+		dir := path.Dir(name)
+		tests, external, err := declaredTests(filepath.Join(tree, name))
+		if err != nil {
+			return nil, err
+		}
+		// A sample is a user's program, so all its tests see Qiao from outside.
+		blackBox := matchPackage(dir, "samples/...") ||
+			slices.Contains(supported, dir) && external ||
+			slices.ContainsFunc(expected.BlackBox, func(pattern string) bool { return matchTest(name, pattern) })
+		if blackBox {
+			r.add(tree, dir, tests)
+			continue
+		}
+		if selected(dir) {
+			r.WhiteBox += len(tests)
+		}
+		if err := os.Remove(filepath.Join(tree, name)); err != nil {
+			return nil, err
+		}
+	}
+	if err := r.expect(expected); err != nil {
+		return nil, fmt.Errorf("%s.yaml: %w", stem, err)
+	}
+	r.Suites = slices.DeleteFunc(r.Suites, func(s *suite) bool { return !selected(s.Package) })
+	return r, nil
+}
+
+// isSupportFile reports whether a release's file is the source of neither a test nor a sample.
+func isSupportFile(name string) bool {
+	sample := matchPackage(name, "samples/...") && path.Ext(name) == ".go"
+	return strings.Contains(name, "/testdata/") || !sample && !strings.HasSuffix(name, "_test.go")
+}
+
+func (r *release) suite(dir string) *suite {
+	if i := slices.IndexFunc(r.Suites, func(s *suite) bool { return s.Package == dir }); i >= 0 {
+		return r.Suites[i]
+	}
+	return nil
+}
+
+func (r *release) add(tree, dir string, tests []string) {
+	s := r.suite(dir)
+	if s == nil {
+		s = &suite{Package: dir, commit: r.Commit, tree: tree}
+		r.Suites = append(r.Suites, s)
+	}
+	s.tests = append(s.tests, tests...)
+}
+
+// expect hands each suite its entries. It rejects those that could never apply.
+func (r *release) expect(e expectations) error {
+	for _, o := range e.LeftOut {
+		s := r.suite(o.Package)
+		if s == nil {
+			return fmt.Errorf("%q has no black-box tests to leave out", o.Package)
+		}
+		if err := s.leaveOut(o); err != nil {
+			return err
+		}
+	}
+	for _, d := range e.Differences {
+		s := r.suite(d.Package)
+		if s == nil || len(s.tests) == 0 {
+			return fmt.Errorf("%q has a difference, but no tests that run", d.Package)
+		}
+		s.differences = append(s.differences, d)
+	}
+	return nil
+}
+
+func (r *release) failed() bool {
+	return slices.ContainsFunc(r.Suites, func(s *suite) bool { return len(s.Problems) > 0 })
+}
+
+var testFunction = regexp.MustCompile(`^(Test|Fuzz)($|\P{Ll})`)
+
+// declaredTests returns the functions of a file that go test runs on this platform,
+// and reports whether the file belongs to an external test package.
+func declaredTests(name string) (tests []string, external bool, err error) {
+	if ok, err := build.Default.MatchFile(filepath.Split(name)); !ok || !strings.HasSuffix(name, "_test.go") {
+		return nil, false, err
+	}
+	file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
+	if err != nil {
+		return nil, false, err
+	}
+	for _, decl := range file.Decls {
+		f, ok := decl.(*ast.FuncDecl)
+		if ok && f.Recv == nil && f.Name.Name != "TestMain" && testFunction.MatchString(f.Name.Name) {
+			tests = append(tests, f.Name.Name)
+		}
+	}
+	for _, example := range doc.Examples(file) {
+		if example.Output != "" || example.EmptyOutput { // the others are only compiled
+			tests = append(tests, "Example"+example.Name)
+		}
+	}
+	return tests, strings.HasSuffix(file.Name.Name, "_test"), nil
+}

@@ -1,0 +1,65 @@
+# How this release's tests differ on the present code. docs/packages.md explains the keys.
+differences:
+  - package: client
+    tests: [TestRegistrationsReachTheWire]
+    output: '"qiao-request":"k", "qiao-wait":"0"'
+    corrects: requests did not say how long they wait for locks, so deadlocks went undetected
+  - package: rm/tcc
+    tests: [TestAServiceOfSeataGo]
+    output: service_test.go:(68|82)\s+Error:\s+An error is expected
+    corrects: a scalar TCC argument, and reading a number as a string, were refused
+  - package: rm/tcc/remote
+    tests: [TestATryThatComesLateIsRefused]
+    output: the global transaction was rolled back meanwhile
+    corrects: a try kept running after its cancel
+  - package: rm/tcc/remote
+    tests: [TestRepetitionTimeAndPermission]
+    output: '/forbidden\\": not ours'
+    corrects: a branch was registered although Allow refused its cancel URL, so it could never be rolled back
+  - package: saga
+    tests: [TestKilledAtEveryWriteOfCode]
+    output: '(?s)expected: .* FA".*actual  : .* UN"'
+    corrects: a step that a crash interrupted was not undone if its retry reported that it had done nothing
+  - package: saga
+    tests: [TestTheLogFails/the_write_was_not_made]
+    output: 'expected: 2\s+actual  : 1'
+    corrects: a failed write of the saga log called the service a second time
+  - package: tm
+    tests: [TestOutcomes/Finished]
+    output: is rolled back \(status Finished\)
+    corrects: the first commit of a transaction that was rolled back and forgotten reported an unknown outcome
+
+reworded:
+  client:
+    bad coordinator address: bad address
+    refused the resources ["db"]: refused the resources "db"
+  client/naming/etcd:
+    bad coordinator address: bad address
+    it goes by itself when its lease ends: its entry ends with its lease
+    left out: ignoring an etcd entry
+  saga:
+    the code comes to: the code has
+    does not come to it: does not reach it
+    ask Context.Version before what is new: call Context.Version before the new code
+    "sorry; it could not be undone:": "sorry; b could not be undone: it refuses;"
+    Compensate goes on with that: call Compensate to continue
+    no signal has come: no signal has arrived
+    lead in a circle: form a cycle
+    "other\na2: it refuses\nother;": other;
+  saga/statelang:
+    stands here twice: appears here twice
+    a saga that was interrupted does not know of it, and will: after an interruption the saga runs it again and does
+
+left-out:
+  - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
+  - {package: samples/shop/play, tests: [TestGoAndJava*], reason: needs Java}
+
+black-box:
+  - cmd/qiao/main_test.go
+  - cmd/qiao/frame_test.go
+  - cmd/qiao/saga_test.go
+  - cmd/qiao/undo_table_test.go
+  - cmd/qiao/server_test.go
+  - cmd/qiao/server_db_test.go
+  - cmd/qiao/server_redis_test.go
+  - protocol/xid/xid_test.go

@@ -1,0 +1,83 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// results is what one run of go test reported, by the name of the test. The empty name stands for the package.
+type results struct {
+	action map[string]string // run, pass, fail or skip
+	output map[string][]byte
+}
+
+// parseResults reads the output of go test -json, which ended with the error exit.
+func parseResults(events []byte, exit error) results {
+	r := results{map[string]string{}, map[string][]byte{}}
+	for line := range bytes.Lines(events) {
+		var e struct{ Action, Test, Output string }
+		if json.Unmarshal(line, &e) != nil {
+			e.Output = string(line)
+		}
+		if slices.Contains([]string{"run", "pass", "fail", "skip"}, e.Action) {
+			r.action[e.Test] = e.Action
+		} else if !strings.HasPrefix(e.Output, "=== ") {
+			r.output[e.Test] = append(r.output[e.Test], e.Output...)
+		}
+	}
+	if exit != nil {
+		r.action[""] = "fail"
+		r.output[""] = append(r.output[""], exit.Error()...)
+	}
+	return r
+}
+
+// packageFailure returns the output of a failure that is no test's, such as a compile error or a leak.
+func (r results) packageFailure() (text string, ok bool) {
+	for name := range r.action {
+		if name != "" && r.failed(name) {
+			return "", false
+		}
+	}
+	return string(r.output[""]), r.failed("")
+}
+
+// failed reports whether a test failed or never ended.
+func (r results) failed(name string) bool {
+	return r.action[name] != "pass" && r.action[name] != "skip"
+}
+
+// assertion begins each of testify's failure messages.
+const assertion = "Error Trace:"
+
+// failures returns the failures of a top-level test and its subtests, one for each failed assertion.
+func (r results) failures(test string) (found []note) {
+	if r.action[test] == "" {
+		return []note{{test, "did not run"}}
+	}
+	failed := slices.DeleteFunc(slices.Collect(maps.Keys(r.action)), func(name string) bool {
+		return !r.failed(name) || !strings.HasPrefix(name+"/", test+"/")
+	})
+	slices.Sort(failed)
+	for _, name := range failed {
+		text := string(r.output[name])
+		assertions := strings.Split(text, assertion)[1:]
+		for _, message := range assertions {
+			found = append(found, note{name, strings.TrimSpace(message)})
+		}
+		switch {
+		case slices.ContainsFunc(failed, func(other string) bool { return strings.HasPrefix(other, name+"/") }):
+			// It failed because a subtest did.
+		case r.action[name] == "run":
+			found = append(found, note{name, "did not finish\n" + text})
+		case len(assertions) == 0:
+			found = append(found, note{name, text})
+		}
+	}
+	return found
+}

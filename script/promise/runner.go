@@ -1,0 +1,76 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"log"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// generated is the sample whose generated code is not committed.
+const generated = "samples/orms/withent"
+
+// runner runs suites with the go command.
+type runner struct {
+	jobs        int
+	compileOnly bool
+	env         []string
+}
+
+// runAll runs the suites of all releases and logs its progress.
+func (r runner) runAll(ctx context.Context, releases []*release) {
+	var suites []*suite
+	for _, release := range releases {
+		suites = append(suites, release.Suites...)
+	}
+	suites = slices.DeleteFunc(suites, func(s *suite) bool { return s.omitted })
+	// The largest start first, so that none runs alone at the end.
+	slices.SortStableFunc(suites, func(a, b *suite) int { return len(b.tests) - len(a.tests) })
+	log.Printf("checking %d packages, %d at a time", len(suites), r.jobs)
+	var done atomic.Int32
+	var group errgroup.Group
+	group.SetLimit(r.jobs)
+	for _, s := range suites {
+		group.Go(func() error {
+			start := time.Now()
+			if err := r.run(ctx, s); err != nil {
+				s.Problems = append(s.Problems, note{Text: err.Error()})
+			}
+			s.Seconds = time.Since(start).Round(time.Second).Seconds()
+			if ctx.Err() == nil {
+				log.Printf("[%d/%d] %s %s: %s (%.0f s)", done.Add(1), len(suites), s.commit, s.Package, summary(s), s.Seconds)
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // the suites have the errors
+}
+
+func (r runner) run(ctx context.Context, s *suite) error {
+	goCommand := func(args ...string) ([]byte, error) {
+		cmd := command(ctx, filepath.Join(s.tree, s.Package), "go", args...)
+		cmd.Env = append(cmd.Env, r.env...)
+		return output(cmd)
+	}
+	if s.Package == generated {
+		if _, err := goCommand("generate"); err != nil {
+			return err
+		}
+	}
+	if r.compileOnly || len(s.tests) == 0 {
+		_, err := goCommand("list", "-test", "-export") // compiles without linking
+		return err
+	}
+	s.check(func(tests []string) results {
+		only := "-run=^(" + strings.Join(tests, "|") + ")$"
+		return parseResults(goCommand("test", "-json", "-vet=off", "-count=1", "-timeout=30m", only))
+	})
+	return nil
+}

@@ -1,0 +1,148 @@
+//go:build unix
+
+package main
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	_ "embed"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// The release's internal packages, among them its test helpers, go beside the present ones.
+const (
+	internal        = "internal/"
+	releaseInternal = "internal/release/"
+	importPrefix    = `"github.com/qiao-tx/qiao/`
+)
+
+//go:embed testdata/qiao.go
+var forwarder string
+
+// fromRelease reports whether a file of the combined tree is the release's. Tests read the docs, too.
+func fromRelease(name string) bool {
+	switch path.Base(name) {
+	case "go.mod", "go.sum": // as for a user after go get
+		return false
+	case "export_test.go": // it uses unexported names
+		return false
+	}
+	return strings.HasSuffix(name, "_test.go") || strings.Contains(name, "/testdata/") ||
+		matchPackage(name, "samples/...", "docs/...", releaseInternal+"...", "client/dubbo/internal/testdubbo/...")
+}
+
+// presentProgram returns the path of the working tree's qiao. It is kept, so that the next run need not link it.
+func presentProgram() (string, error) { return filepath.Abs(".cache/promise/qiao") }
+
+// combine writes the working tree's code and the release's tests and samples to tree.
+// It returns the names of the release's files.
+func combine(ctx context.Context, commit, tree string) (names []string, err error) {
+	qiao, err := presentProgram()
+	program := fmt.Appendf(nil, "%s\nconst presentProgram = %q\n", forwarder, qiao)
+	if err := errors.Join(err, copyPresent(ctx, tree), write(tree, "cmd/qiao/main.go", program)); err != nil {
+		return nil, err
+	}
+	archive, err := output(command(ctx, ".", "git", "archive", commit))
+	if err != nil {
+		return nil, fmt.Errorf("read it from the history (a shallow clone needs git fetch --unshallow): %w", err)
+	}
+	for files := tar.NewReader(bytes.NewReader(archive)); ; {
+		file, err := files.Next()
+		if err == io.EOF {
+			return names, nil
+		} else if err != nil {
+			return nil, err
+		}
+		name := file.Name
+		if rest, ok := strings.CutPrefix(name, internal); ok {
+			name = releaseInternal + rest
+		}
+		if file.Typeflag != tar.TypeReg || !fromRelease(name) {
+			continue
+		}
+		content, err := io.ReadAll(files)
+		content = bytes.ReplaceAll(content, []byte(importPrefix+internal), []byte(importPrefix+releaseInternal))
+		if err := errors.Join(err, write(tree, name, content)); err != nil {
+			return nil, err
+		}
+		names = append(names, name)
+	}
+}
+
+// copyPresent copies the working tree's part, with its uncommitted changes.
+func copyPresent(ctx context.Context, tree string) error {
+	names, err := output(command(ctx, ".", "git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"))
+	if err != nil {
+		return err
+	}
+	for name := range strings.SplitSeq(string(names), "\x00") {
+		if name == "" || fromRelease(name) || path.Dir(name) == "cmd/qiao" {
+			continue
+		}
+		content, err := os.ReadFile(name)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue // deleted, and not yet committed
+		}
+		if err := errors.Join(err, write(tree, name, content)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func write(tree, name string, content []byte) error {
+	name = filepath.Join(tree, name)
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
+	return os.WriteFile(name, content, 0o755) // some are scripts
+}
+
+// reword replaces the text of messages in the tests and test data of a package.
+func reword(tree string, names []string, dir string, messages map[string]string) error {
+	unused := maps.Clone(messages)
+	for _, name := range names {
+		if path.Dir(name) != dir && !strings.HasPrefix(name, dir+"/testdata/") {
+			continue
+		}
+		content, err := os.ReadFile(filepath.Join(tree, name))
+		for _, old := range slices.Sorted(maps.Keys(messages)) {
+			if bytes.Contains(content, []byte(old)) {
+				content = bytes.ReplaceAll(content, []byte(old), []byte(messages[old]))
+				delete(unused, old)
+			}
+		}
+		if err := errors.Join(err, write(tree, name, content)); err != nil {
+			return err
+		}
+	}
+	if len(unused) > 0 {
+		return fmt.Errorf("no test of %s has the reworded text %q", dir, slices.Sorted(maps.Keys(unused)))
+	}
+	return nil
+}
+
+// applyPatch applies a patch to tree, if it exists.
+func applyPatch(ctx context.Context, tree, file string) error {
+	patch, err := os.ReadFile(file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	cmd := command(ctx, tree, "git", "apply")
+	cmd.Env = append(cmd.Env, "GIT_CEILING_DIRECTORIES="+filepath.Dir(tree)) // in case TMPDIR is in a repository
+	cmd.Stdin = bytes.NewReader(patch)
+	_, err = output(cmd)
+	return err
+}
