@@ -82,13 +82,13 @@ type Relay struct {
 	// sent are messages that were sent and not deleted yet.
 	sent []rowID
 
-	// A relay stops in up to three stages: beginClose ends reads and prevents further calls of Send,
-	// cancelSend ends the context of the current call, and abort ends writes, too.
-	closing, sendCanceled         context.Context
-	beginClose, cancelSend, abort context.CancelFunc
-	sending                       chan struct{} // full during Send
-	stopped                       chan struct{}
-	stopErr                       error // set before stopped is closed
+	// A relay stops in up to three stages: closing ends reads and prevents further calls of Send,
+	// canceling ends the context of the current call, and abort ends writes, too.
+	closing, canceling event
+	abort              context.CancelFunc
+	sending            chan struct{} // full during Send
+	stopped            chan struct{}
+	stopErr            error // set before stopped is closed
 }
 
 // StartRelay starts to send the messages of o. Close or Shutdown ends it.
@@ -110,8 +110,7 @@ func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) 
 	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), length: cfg.Lease},
 		failed: failures{messages: map[int64]*failure{}, topics: map[string]*failure{}},
 		width:  min(firstWidth, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
-	r.closing, r.beginClose = context.WithCancel(context.Background())
-	r.sendCanceled, r.cancelSend = context.WithCancel(context.Background())
+	r.closing, r.canceling = newEvent(), newEvent()
 	return r, nil
 }
 
@@ -126,8 +125,8 @@ const (
 // cancels after 10 s (or Lease, if that is longer), and then at most 6 s for the database. To set the limit, or if
 // Send may ignore its context, use Shutdown.
 func (r *Relay) Close() {
-	r.beginClose()
-	defer time.AfterFunc(r.sendWait(), r.cancelSend).Stop()
+	r.closing.fire()
+	defer time.AfterFunc(r.sendWait(), r.canceling.fire).Stop()
 	r.sending <- struct{}{}
 	<-r.sending
 	ctx, cancel := context.WithTimeout(context.Background(), closeWait)
@@ -139,13 +138,13 @@ func (r *Relay) Close() {
 // then it cancels the call and returns within a second. The lease is released only once Send has returned. After an
 // error, messages may be sent again, and the next relay may have to wait until the lease expires.
 func (r *Relay) Shutdown(ctx context.Context) error {
-	r.beginClose()
+	r.closing.fire()
 	select {
 	case <-r.stopped:
 		return r.stopErr
 	case <-ctx.Done():
 	}
-	r.cancelSend()
+	r.canceling.fire()
 	r.abort()
 	select {
 	case <-r.stopped:
@@ -162,9 +161,9 @@ func outside(ctx context.Context) context.Context {
 
 func (r *Relay) run(ctx context.Context) {
 	defer close(r.stopped)
-	for troubles := 0; r.closing.Err() == nil; {
+	for troubles := 0; !r.closing.fired(); {
 		wait, err := r.round(ctx)
-		if err != nil && r.closing.Err() == nil {
+		if err != nil && !r.closing.fired() {
 			troubles++
 			wait = pause(troubles)
 			if troubles == 1 {
@@ -174,7 +173,7 @@ func (r *Relay) run(ctx context.Context) {
 			troubles = 0
 		}
 		select {
-		case <-r.closing.Done():
+		case <-r.closing.done:
 		case <-time.After(wait):
 		}
 	}

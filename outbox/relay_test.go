@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testenv"
 )
 
 // A statement that waited for an uncommitted row would fail its round. Query plans depend on the sizes.
@@ -40,6 +42,15 @@ func TestAnOpenLocalTransactionStopsNothing(t *testing.T) {
 			g.await(n + 1)
 		}
 	})
+}
+
+func TestSafeUpdateMode(t *testing.T) {
+	for _, dsn := range []string{testenv.MariaDB(t), testenv.MySQL(t)} {
+		g := newRig(t, "mysql", dsn+"?sql_safe_updates=1")
+		g.fill(15, func(int) Message { return Message{Topic: "t"} })
+		g.await(15)
+		require.Zero(t, g.number("SELECT COUNT(*) FROM qiao_outbox"))
+	}
 }
 
 func TestALateCommitIsSentAndNotOvertaken(t *testing.T) {

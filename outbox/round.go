@@ -21,7 +21,7 @@ const (
 func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	reading, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
-	defer context.AfterFunc(r.closing, cancel)()
+	go r.closing.cancels(reading, cancel)
 	if held, err := r.lease.hold(reading, r.out, r.now); err != nil || !held {
 		r.queue = queue{}
 		return r.cfg.Lease / 4, err
@@ -105,12 +105,12 @@ var errNotSent = errors.New("the relay may not send")
 func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (err error) {
 	r.sending <- struct{}{}
 	defer func() { <-r.sending }()
-	if r.closing.Err() != nil || ctx.Err() != nil {
+	if r.closing.fired() || ctx.Err() != nil {
 		return errNotSent
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(min(len(messages), 6))*r.sendWait())
 	defer cancel()
-	defer context.AfterFunc(r.sendCanceled, cancel)()
+	go r.canceling.cancels(ctx, cancel)
 	defer context.AfterFunc(ctx, overdue)()
 	defer func() {
 		if v := recover(); v != nil {
@@ -122,7 +122,7 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 
 // sendFailed handles an error of Send for a batch that begins with m. Its results are those of round.
 func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took time.Duration, cause error) (wait time.Duration, err error) {
-	if errors.Is(cause, errNotSent) || r.sendCanceled.Err() != nil {
+	if errors.Is(cause, errNotSent) || r.canceling.fired() {
 		return 0, nil
 	}
 	if !errors.Is(cause, ErrRefused) {

@@ -10,6 +10,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // perStatement bounds a list of values. MariaDB turns one of 1,000 into a join, which may scan the table.
@@ -159,7 +161,8 @@ type rowID struct {
 
 // change runs a statement that ends in WHERE or AND on the given rows, and returns how many it affected.
 func (o *Outbox) change(ctx context.Context, statement string, rows []rowID) (affected int64, err error) {
-	for some := range slices.Chunk(rows, perStatement) {
+	for size := perStatement; len(rows) > 0; {
+		some := rows[:min(size, len(rows))]
 		var ids []int64
 		var messages []string
 		for _, r := range some {
@@ -168,6 +171,10 @@ func (o *Outbox) change(ctx context.Context, statement string, rows []rowID) (af
 		chosen, args := o.withIDs(ids)
 		list, names := in(messages)
 		result, err := o.db.ExecContext(ctx, o.sql(statement+" "+chosen+" AND message_id IN "+list), append(args, names...)...)
+		if err != nil && size > 1 && wrap.MySQLNumber(err) == 1175 {
+			size = 1 // with sql_safe_updates MariaDB accepts deleteByID only for a single row
+			continue
+		}
 		if err != nil {
 			return affected, err
 		}
@@ -175,7 +182,7 @@ func (o *Outbox) change(ctx context.Context, statement string, rows []rowID) (af
 		if err != nil {
 			return affected, err
 		}
-		affected += n
+		affected, rows = affected+n, rows[len(some):]
 	}
 	return affected, nil
 }
