@@ -39,7 +39,7 @@ type listing struct {
 // keep lists the node, calls listed, and keeps it listed until that fails or ctx
 // ends.
 func (l *listing) keep(ctx context.Context, listed func()) error {
-	client, err := l.registry.connected()
+	client, err := l.registry.connected(ctx)
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (l *listing) end(ctx context.Context) error {
 	if l.lease == 0 {
 		return nil // it was never listed
 	}
-	client, err := l.registry.connected()
+	client, err := l.registry.connected(context.WithoutCancel(ctx))
 	if err != nil {
 		return err
 	}

@@ -49,7 +49,7 @@ func (s store) Place(key string) string {
 
 // Text implements centre.Keeper.
 func (s store) Text(ctx context.Context, key string) (string, error) {
-	client, err := s.registry.connected()
+	client, err := s.registry.connected(ctx)
 	if err != nil {
 		return "", err
 	}
@@ -68,7 +68,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 
 // Settings implements centre.Keeper.
 func (s store) Settings(ctx context.Context) (map[string]string, error) {
-	client, err := s.registry.connected()
+	client, err := s.registry.connected(ctx)
 	if err != nil {
 		return nil, err
 	}

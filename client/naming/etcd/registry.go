@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -41,9 +42,12 @@ type Registry struct {
 	cfg    Config
 	prefix string // of the cluster's keys
 
+	// Close uses these without mu, which a login holds.
+	closed      atomic.Bool
+	cancelLogin atomic.Pointer[context.CancelFunc]
+
 	mu     sync.Mutex
 	client *clientv3.Client
-	closed bool
 	// odd are the entries that made no sense last, by key.
 	odd map[string]string
 	// revision is the newest that etcd has told of. forgot is closed and replaced
@@ -77,9 +81,12 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 // Close disconnects from etcd; what still waits for an answer fails. Close the Client
 // that uses the Registry first. It may be repeated.
 func (r *Registry) Close() error {
+	r.closed.Store(true)
+	if cancel := r.cancelLogin.Load(); cancel != nil {
+		(*cancel)()
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.closed = true
 	if r.client == nil {
 		return nil
 	}
@@ -93,16 +100,21 @@ func (r *Registry) Close() error {
 
 // connected returns the connection to etcd. With a password, making it needs an
 // etcd that answers.
-func (r *Registry) connected() (*clientv3.Client, error) {
+func (r *Registry) connected(ctx context.Context) (*clientv3.Client, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed {
-		return nil, ErrClosed
-	}
 	if r.client != nil {
 		return r.client, nil
 	}
+	// The client keeps its context, so the caller may cancel it only during the login.
+	login, cancel := context.WithCancel(context.Background())
+	r.cancelLogin.Store(&cancel)
+	if r.closed.Load() { // after the Store, so that Close cannot miss this login
+		return nil, ErrClosed
+	}
+	detach := context.AfterFunc(ctx, cancel)
 	client, err := clientv3.New(clientv3.Config{
+		Context:   login,
 		Endpoints: r.cfg.Endpoints, TLS: r.cfg.TLS,
 		Username: r.cfg.Username, Password: r.cfg.Password,
 		DialTimeout: naming.RequestWait, DialKeepAliveTime: pingAfter, DialKeepAliveTimeout: naming.RequestWait,
@@ -116,6 +128,10 @@ func (r *Registry) connected() (*clientv3.Client, error) {
 		},
 		Logger: zap.NewNop(), // what goes wrong is returned
 	})
+	if !detach() && err == nil {
+		_ = client.Close() // its context has ended
+		err = ctx.Err()
+	}
 	if err != nil {
 		return nil, r.wrap("connect", err)
 	}
@@ -146,7 +162,7 @@ func (r *Registry) wrap(what string, err error) error {
 // Resolve returns the nodes of the cluster, sorted. Entries that make no sense are
 // left out, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
-	client, err := r.connected()
+	client, err := r.connected(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -221,7 +237,7 @@ func (r *Registry) follow(ctx context.Context, changed func(), key string, optio
 
 // watch does so until something goes wrong. It returns whether it had begun.
 func (r *Registry) watch(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) (begun bool) {
-	client, err := r.connected()
+	client, err := r.connected(ctx)
 	if err != nil {
 		return false // Resolve says why
 	}

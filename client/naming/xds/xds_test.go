@@ -88,7 +88,10 @@ func TestAControlPlaneThatHangs(t *testing.T) {
 	r := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
 	r.alive.Time, r.alive.Timeout = 10*time.Second, 100*time.Millisecond // gRPC takes no shorter time
 	namingtest.AwaitFound(t, r, one)
+	leaving := open(t, Config{Cluster: cluster, Bootstrap: p.bootstrap})
+	namingtest.AwaitFound(t, leaving, one)
 	p.Freeze()
+	require.NoError(t, leaving.Close(), "it needs no answer")
 	require.Eventually(t, func() bool { _, err := r.Resolve(t.Context()); return err != nil }, time.Minute, 10*time.Millisecond)
 	_, err := r.Resolve(t.Context())
 	require.ErrorContains(t, err, p.address)
