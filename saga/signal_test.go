@@ -73,6 +73,10 @@ func TestSignalsReadLinearly(t *testing.T) {
 	store, err := sagalog.OpenSQL(t.Context(), sagalog.Config{DB: db, Lease: time.Hour})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, store.Close()) }()
+	// The optimizer scans a small table whatever its indexes are.
+	_, err = db.Exec("INSERT INTO seata_state_inst (id, machine_inst_id, name, gmt_started, status) " +
+		"SELECT seq, seq, 'other', NOW(), 'SU' FROM seq_1_to_5000")
+	require.NoError(t, err)
 	signalMany(t, store, 1)
 	assertSignalsAreLinear(t, uncancelled{store}, func() (rows uint64) {
 		require.NoError(t, db.QueryRow("SHOW SESSION STATUS LIKE 'Rows_read'").Scan(new(string), &rows))
