@@ -72,9 +72,13 @@ func disconnect(conn *rpc.Conn) {
 
 func register(ctx context.Context, conn *rpc.Conn, o Options, target string) error {
 	identity := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: o.Application, Group: group}
-	var head map[string]string
+	head, level := map[string]string{}, map[string]string{}
+	if o.Rate > 0 { // to be refused as promptly as the Go SDK; the begins of Seata's clients queue for seconds
+		level[protocol.HeadLevel] = protocol.Level
+	}
+	maps.Copy(head, level)
 	if o.Token != "" {
-		head = map[string]string{protocol.HeadToken: o.Token}
+		head[protocol.HeadToken] = o.Token
 	}
 	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, head)
 	if err != nil {
@@ -83,7 +87,7 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 	if result, ok := tm.Message.(*protocol.RegisterTMResult); !ok || !result.Identified {
 		return fmt.Errorf("register at %s: %w", target, refusal(ctx, conn, identity, head, tm))
 	}
-	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, nil)
+	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, level)
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
 	}
@@ -94,7 +98,7 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 }
 
 // refusal is why the server refuses a registration. Of a program's credentials it tells that only to clients
-// that are Qiao's, as the load is not: so it is asked again.
+// that are Qiao's, which the load may not be: so it is asked again.
 func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, head map[string]string, answer rpc.Response) error {
 	if answer.Head[protocol.HeadReason] == "" {
 		asking := map[string]string{protocol.HeadLevel: protocol.Level}
