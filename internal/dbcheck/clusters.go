@@ -44,7 +44,9 @@ type undoRecord struct {
 // proves nothing: a cluster's nodes have several and may change them, and two clusters may use the same.
 func OtherClusters(ctx context.Context, db *sql.DB, d schema.Dialect, c Cluster) (findings []Finding, err error) {
 	records := make(map[string][]undoRecord)
-	for end := time.Now().Add(sampleFor); ; time.Sleep(sampleEvery) {
+	tick := time.NewTicker(sampleEvery)
+	defer tick.Stop()
+	for end := time.Now().Add(sampleFor); ; <-tick.C { // sample fails once ctx has ended
 		if err := sample(ctx, db, d, records); err != nil {
 			return nil, fmt.Errorf("read undo_log: %w", err)
 		}

@@ -177,6 +177,7 @@ var (
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"branch of %s refused: %v", st.s.XID, st.event.(*Register).check())
 	}}
+	// Sagas recognize this refusal by the words "as many as max-branches allows".
 	refuseCrowded = action{effect: true, name: "refuse: too many branches", run: func(st *step) {
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"global transaction %s has %d branches, as many as max-branches allows: divide its work among several transactions, or raise that setting of the coordinator",

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"context"
 	"net"
+	"sync"
 	"testing"
+	"time"
 
-	"github.com/stretchr/testify/require"
+	"github.com/stretchr/testify/assert"
 
+	"github.com/qiao-tx/qiao/storage/replica"
 	"github.com/qiao-tx/qiao/storage/storetest"
 )
 
@@ -33,13 +36,19 @@ func TestALeaderThatCannotCommitCloses(t *testing.T) {
 		n.start(c.members()...)
 	}
 	eventually(t, "both vote", func() bool { return c[0].get().HasVote() && c[1].get().HasVote() })
-	b, outcome := storetest.Life(1)[0], make(chan error, 1)
-	b.Global.Name = undeliverable
-	var leader *node
-	eventually(t, "the leader takes the batch", func() bool {
-		leader = c.leader(t)
-		return leader.get().Submit(b, func(err error) { outcome <- err }) == nil
-	})
+	// A follower that is only a little behind would be handed the leadership, which fails the pending writes, too.
+	var pending sync.WaitGroup
+	leader := c.leader(t)
+	for role := leader.get().Role(); role.Last <= role.Applied+replica.NearEnough+10; role = leader.get().Role() {
+		b := storetest.Life(1)[0]
+		b.Global.Name = undeliverable
+		pending.Add(1)
+		if leader.get().Submit(b, func(err error) { assert.Error(t, err); pending.Done() }) != nil {
+			pending.Done()
+			break // a stall of the machine has ended the leadership
+		}
+		time.Sleep(time.Millisecond) // for an entry of its own
+	}
 	leader.stop()
-	require.Error(t, <-outcome)
+	pending.Wait()
 }
