@@ -45,7 +45,7 @@ ifneq (,$(findstring mysql,$(DEMO))) # all databases: the whole program
 	@script/aloud -trimpath -o bin/qiao ./cmd/qiao
 	bin/qiao demo $(DEMO)
 else
-	@script/aloud -trimpath -tags qiao_no_mysql_parser -o bin/qiao-demo ./internal/demo
+	@script/aloud -trimpath -tags qiao_no_mysql_parser -o bin/qiao-demo ./script/demo
 	bin/qiao-demo $(DEMO)
 endif
 
@@ -72,7 +72,7 @@ flaky: ## tests of the packages that differ from BASE, repeated on busy processo
 race: ## the tests alone, uncached, with the race detector
 	go test -race -count=1 -timeout 2h ./...
 
-lint: ## gofmt, go vet, staticcheck and the rules of internal/tidy
+lint: ## gofmt, go vet, staticcheck and the rules of script/tidy
 	@script/test lint
 
 fuzz: ## every fuzz target for FUZZTIME each
@@ -80,20 +80,20 @@ fuzz: ## every fuzz target for FUZZTIME each
 
 codecs: ## every damage to every captured message, and 200,000 random ones through our codecs and Java's, both ways; CODECS='-codec-seed 42' repeats a run
 	go test -count=1 -timeout 2h ./protocol/native ./protocol/pb ./protocol/hessian ./protocol/rpc -run Damaged -every-damage
-	go test -count=1 -timeout 2h -v ./internal/javapeer -run CodecsOfJava -codec-messages 200000 $(CODECS)
+	go test -count=1 -timeout 2h -v ./test/javaclient -run CodecsOfJava -codec-messages 200000 $(CODECS)
 
 sim: ## whole clusters with their clients in simulated worlds of crashes, loss and damage; SIM='-seeds 100000' tries more
 	go test -count=1 -v -timeout 24h ./server/sim -seeds 10000 $(SIM)
 	go test -count=1 -v -timeout 2h ./storage/quorum -run Simulated -quorum-seeds 5000
 
 mutants: ## mistakes in copies of our own source: each must be caught; MUTANTS='row locks' tries those with these words
-	go run ./internal/mutants $(if $(MUTANTS),"$(MUTANTS)")
+	go run ./script/mutants $(if $(MUTANTS),"$(MUTANTS)")
 
 faults: ## processes and databases killed and stopped at every step of a transaction, 20 times; FAULTS='-rounds 1' is enough for a first look
-	go test -race -count=1 -v -timeout 24h ./internal/faults -long $(FAULTS)
+	go test -race -count=1 -v -timeout 24h ./test/faults -long $(FAULTS)
 
 history: ## transactions over four databases while everything is killed or paused: what clients see of each other; HISTORY='-seed 42 -long 1h' repeats and prolongs
-	go test -count=1 -v -timeout 24h ./internal/history -run 'TestHistory$$' -long 10m $(HISTORY)
+	go test -count=1 -v -timeout 24h ./test/history -run 'TestHistory$$' -long 10m $(HISTORY)
 
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
@@ -101,31 +101,31 @@ kills: ## kill -9 of processes that write to the store and of sessions with XA b
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
 
 beside: ## our coordinator and a Java one on the same tables of MariaDB and MySQL, moved to and fro under load for BESIDE each (needs Maven)
-	go test -count=1 -timeout 2h -v ./internal/sidebyside -long $(BESIDE)
+	go test -count=1 -timeout 2h -v ./test/sidebyside -long $(BESIDE)
 
 neighbours: ## the suites on servers that take long to get (Consul, Polaris, a Nacos-compatible one, Pixiu, Jaeger): compiled once, for up to half an hour, into the user's cache (needs cargo and Maven); on an envoy on the PATH; on Seata's naming server and Apollo, if QIAO_TEST_SEATA_NAMINGSERVER is the class path of the one and QIAO_TEST_APOLLO the apollo-configservice.jar of the other
 	go test -count=1 -timeout 2h -v ./client/naming/nacos -neighbours
 	go test -count=1 -timeout 1h -v ./client/naming/namingserver ./client/naming/consul ./client/centre/apollo -neighbours
-	go test -count=1 -timeout 1h -v ./internal/javapeer -run 'InOtherRegistries|InANamingServer|InApollo' -neighbours
+	go test -count=1 -timeout 1h -v ./test/javaclient -run 'InOtherRegistries|InANamingServer|InApollo' -neighbours
 	QIAO_TEST_ENVOY=1 go test -count=1 -v ./client/http ./client/grpc -run Envoy
 	go -C client/rocketmq test -count=1 -timeout 1h -v . -neighbours
 	go -C client/pixiu mod tidy -diff
-	go -C internal/jaeger mod tidy -diff
+	go -C test/jaeger mod tidy -diff
 	go -C client/pixiu vet ./...
 	go -C client/pixiu test -count=1 -timeout 1h -v ./...
-	go -C internal/jaeger test -count=1 -timeout 1h -v .
+	go -C test/jaeger test -count=1 -timeout 1h -v .
 
 newest: ## the suites on databases, with the newest PostgreSQL, MySQL and Redis that conda-forge has
-	QIAO_TEST_NEWEST=1 go test -count=1 -timeout 2h ./datasource/... ./storage/sqldb ./storage/redis ./outbox ./saga/... ./rm/tcc/fence ./internal/isolation ./internal/history
+	QIAO_TEST_NEWEST=1 go test -count=1 -timeout 2h ./datasource/... ./storage/sqldb ./storage/redis ./outbox ./saga/... ./rm/tcc/fence ./test/isolation ./test/history
 
 failover: ## kill -9 of the leader of a cluster of three under load, ten times: how long nobody can begin; FAILOVER='-how roll -kills 9' restarts all nodes instead
-	go run ./internal/failover $(FAILOVER)
+	go run ./test/failover $(FAILOVER)
 
 chaos: ## nodes killed, frozen, cut apart and out of disk while shops of all modes keep books; CHAOS='-seed 42 -kills 100 -nodes 5' (needs root)
-	go run ./internal/failover -how chaos -kills 30 $(CHAOS)
+	go run ./test/failover -how chaos -kills 30 $(CHAOS)
 
 upgrade: ## a cluster of three and a server alone go from the program of commit FROM to this one under load, without a failed request
-	go run ./internal/failover -upgrade-from $(FROM) -callers 16
+	go run ./test/failover -upgrade-from $(FROM) -callers 16
 
 promise: ## each release's own black-box tests, examples and samples against this code; PROMISE='--release 684ec48 --package tm' runs a part
 	@script/ensure-test-servers >&2
@@ -139,16 +139,16 @@ overload: build ## a server on 15 % of a processor that is asked for three times
 
 docs: ## regenerate what is generated under docs/
 	go test ./server/config -run Documentation -update
-	go test ./server/txn ./server/api ./server/daemon ./internal/tidy -run Document -rewrite
-	go test ./datasource/at ./internal/history -run Document -rewrite # the last, as they need databases
+	go test ./server/txn ./server/api ./server/daemon ./script/tidy -run Document -rewrite
+	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
 chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time
 	go -C script/chart build -tags helm -o ../../bin/render .
 	bin/render
 
 compat: ## Java clients of all versions on this coordinator and on Java's; prints docs/compatibility.md (needs Maven, takes half an hour)
-	go test -count=1 -v -timeout 90m ./internal/compat -clients all -processes all -coordinators qiao,java -rewrite
-	go test -count=1 -v -timeout 90m ./internal/javapeer ./internal/javatc -long
+	go test -count=1 -v -timeout 90m ./test/compat -clients all -processes all -coordinators qiao,java -rewrite
+	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -long
 	go -C client/dubbo test -count=1 -v -timeout 90m ./internal/dubbojava -long
 
 tags: ## begin a release: VERSION=v1.2.3 goes into all go.mod files, a commit, and a tag for each module

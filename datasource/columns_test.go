@@ -11,7 +11,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/qiao-tx/qiao/internal/exactjson/exacttest"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 )
 
 // column is a column whose values lose something wherever a way is not exact.

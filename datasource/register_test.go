@@ -11,7 +11,7 @@ import (
 	"modernc.org/sqlite"
 
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/rm"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func sqliteRig(t *testing.T) *rig { return newRig(t, "sqlite", testenv.SQLite(t)) }

@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/exactjson/exacttest"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/httpservice"
 	"github.com/qiao-tx/qiao/saga/machine"

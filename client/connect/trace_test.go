@@ -13,7 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaoconnect "github.com/qiao-tx/qiao/client/connect"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // traced takes the trace along on both ends, as otelconnect's interceptor does that trusts its callers.

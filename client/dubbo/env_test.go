@@ -39,7 +39,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/testdubbo"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func TestMain(m *testing.M) {

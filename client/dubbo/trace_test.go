@@ -10,7 +10,7 @@ import (
 	"dubbo.apache.org/dubbo-go/v3/server"
 
 	"github.com/qiao-tx/qiao/client/dubbo"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // Handler does what a test tells it.

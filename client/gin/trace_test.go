@@ -13,7 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaogin "github.com/qiao-tx/qiao/client/gin"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // traced gives the request a context in its caller's trace, as otelgin's middleware does.

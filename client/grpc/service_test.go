@@ -14,7 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaogrpc "github.com/qiao-tx/qiao/client/grpc"
-	"github.com/qiao-tx/qiao/internal/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
 )
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }

@@ -15,7 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaogrpc "github.com/qiao-tx/qiao/client/grpc"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // traced gives each call a context, as otelgrpc's stats handlers do.

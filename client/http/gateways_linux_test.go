@@ -15,7 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 

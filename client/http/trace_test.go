@@ -12,7 +12,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // traced sends the trace along, as otelhttp's transport does.

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	qiao "github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )

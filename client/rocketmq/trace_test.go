@@ -7,7 +7,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/primitive"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/internal/tracing/onetrace"
+	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 )
 
 // courier brings each message to its consumer at once.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // The whole product once: coordinator, SDK, four services and their databases,
@@ -23,7 +23,7 @@ func TestDemoEndsConsistent(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			// Nobody reads what the race detector tells of processes that are killed, and it
-			// makes them slow. internal/faults has it in such processes, and reads it.
+			// makes them slow. test/faults has it in such processes, and reads it.
 			demo := newDemoCommand(func() (string, error) { return testenv.DemoProgram(t), nil })
 			var out bytes.Buffer
 			demo.SetOut(&out)

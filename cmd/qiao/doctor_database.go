@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/dbcheck"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
-	"github.com/qiao-tx/qiao/internal/dbcheck"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/operator"

@@ -13,7 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/qiao-tx/qiao/internal/pcap"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/pcap"
 	"github.com/qiao-tx/qiao/internal/wiretap"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/wiretext"

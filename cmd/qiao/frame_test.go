@@ -61,7 +61,7 @@ func TestFrameEncodeIsTheInverseOfDecode(t *testing.T) {
 func TestFrameDecodeReadsCaptures(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"ethernet.pcap", "ethernet.pcapng", "cooked.pcap", "cooked2.pcap"} {
-		data, err := os.ReadFile("../../internal/pcap/testdata/" + name)
+		data, err := os.ReadFile("internal/pcap/testdata/" + name)
 		require.NoError(t, err)
 		out, notes, err := runFrame(t, string(data), "decode")
 		require.NoError(t, err)

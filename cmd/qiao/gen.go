@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/qiao-tx/qiao/internal/actiongen"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/actiongen"
 )
 
 // genFlags say what gen tcc is to do.

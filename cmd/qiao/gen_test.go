@@ -24,10 +24,10 @@ func gen(args ...string) (string, error) {
 
 func TestGenTCC(t *testing.T) {
 	source := filepath.Join(t.TempDir(), "stock.go")
-	text, err := os.ReadFile("../../internal/actiongen/testdata/ok/stock/stock.go")
+	text, err := os.ReadFile("internal/actiongen/testdata/ok/stock/stock.go")
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(source, text, 0o600))
-	want, err := os.ReadFile("../../internal/actiongen/testdata/ok/stock/stock_tcc.go")
+	want, err := os.ReadFile("internal/actiongen/testdata/ok/stock/stock_tcc.go")
 	require.NoError(t, err)
 
 	_, err = gen("--check", source)
@@ -57,9 +57,9 @@ func TestGenTCC(t *testing.T) {
 }
 
 func TestGenTCCSaysWhatIsWrong(t *testing.T) {
-	_, err := gen("../../internal/actiongen/testdata/bad/phases.go")
+	_, err := gen("internal/actiongen/testdata/bad/phases.go")
 	require.ErrorContains(t, err, "phases.go:9:2: confirm=Gone: the interface has no such method")
-	out, err := gen("--json", "../../internal/actiongen/testdata/bad/phases.go")
+	out, err := gen("--json", "internal/actiongen/testdata/bad/phases.go")
 	require.ErrorContains(t, err, "12 problems")
 	var report genReport
 	require.NoError(t, json.Unmarshal([]byte(out), &report))
@@ -67,7 +67,7 @@ func TestGenTCCSaysWhatIsWrong(t *testing.T) {
 	assert.Equal(t, 9, report.Errors[0].Line)
 
 	t.Setenv("GOFILE", "")
-	source := "../../internal/actiongen/testdata/ok/stock/stock.go"
+	source := "internal/actiongen/testdata/ok/stock/stock.go"
 	for _, args := range [][]string{{}, {"--out", source, source}, {"a.go", "b.go"}, {"--type"}} {
 		_, err := gen(args...)
 		assert.True(t, errors.As(err, new(usageError)), "%v: %v", args, err)

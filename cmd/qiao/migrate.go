@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/migrate"
 	"github.com/qiao-tx/qiao/internal/build"
-	"github.com/qiao-tx/qiao/internal/migrate"
 )
 
 // migrateFlags say what migrate does with the new source.

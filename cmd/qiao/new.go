@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/starter"
 	"github.com/qiao-tx/qiao/internal/build"
-	"github.com/qiao-tx/qiao/internal/starter"
 )
 
 func newNewCommand() *cobra.Command {

@@ -13,9 +13,9 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/starter"
 	"github.com/qiao-tx/qiao/internal/build"
-	"github.com/qiao-tx/qiao/internal/starter"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func newService(args ...string) (string, error) {
@@ -73,7 +73,7 @@ func TestWhatGoesWrong(t *testing.T) {
 
 // A starter of each framework and of each mode compiles, has nothing that go vet finds, and its own test
 // runs a transaction that commits and others that roll back. A framework has one file of its own and a mode
-// another: internal/starter checks that they fit in every combination.
+// another: cmd/qiao/internal/starter checks that they fit in every combination.
 func TestEveryStarterWorks(t *testing.T) {
 	t.Parallel()
 	testenv.UsesTree()

@@ -7,8 +7,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/promtext"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/scrape"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
 )
@@ -91,7 +91,7 @@ func (c *colleagues) hangs() {
 func (c *colleagues) hears(services float64) {
 	c.Helper()
 	require.Eventually(c, func() bool {
-		all, err := promtext.Fetch(c.Context(), "http://"+c.near.address+"/metrics")
+		all, err := scrape.Fetch(c.Context(), "http://"+c.near.address+"/metrics")
 		require.NoError(c, err)
 		return all["qiao_resource_managers_remote"] == services
 	}, serverPatience, 20*time.Millisecond, "the near server does not know %v services", services)

@@ -3,7 +3,7 @@ package main
 import (
 	"testing"
 
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // onDatabase are the flags of a server on an empty database of MariaDB.

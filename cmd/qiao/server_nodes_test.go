@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/promtext"
-	"github.com/qiao-tx/qiao/internal/relay"
+	"github.com/qiao-tx/qiao/internal/scrape"
+	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/tm"
@@ -55,7 +55,7 @@ func (n *nodeProcess) linked(t *testing.T) {
 
 func (n *nodeProcess) metric(t *testing.T, name string) float64 {
 	t.Helper()
-	all, err := promtext.Fetch(t.Context(), "http://"+n.address+"/metrics")
+	all, err := scrape.Fetch(t.Context(), "http://"+n.address+"/metrics")
 	require.NoError(t, err)
 	return all[name]
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/internal/certs"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // A server follows its file: what can change at once does, and a mistake is told before the next start meets it.

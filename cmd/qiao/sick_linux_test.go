@@ -21,8 +21,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/promtext"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/scrape"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/tm"
@@ -183,7 +183,7 @@ func kindOf(err error) string {
 // figure reads one of the server's metrics.
 func (p *serverProcess) figure(name string) float64 {
 	p.t.Helper()
-	all, err := promtext.Fetch(p.t.Context(), "http://"+p.address+"/metrics")
+	all, err := scrape.Fetch(p.t.Context(), "http://"+p.address+"/metrics")
 	require.NoError(p.t, err)
 	value, there := all[name]
 	require.True(p.t, there, name)

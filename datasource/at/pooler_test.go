@@ -16,7 +16,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // pooled is a connection through a pooler that loses its server after the next COMMIT, and says so in place of the answers, or hangs up.

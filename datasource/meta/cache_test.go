@@ -15,7 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/internal/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
 )
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }

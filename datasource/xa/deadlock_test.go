@@ -17,7 +17,7 @@ import (
 
 	_ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"
 	"github.com/qiao-tx/qiao/datasource/xa"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 const credit = "UPDATE account SET balance = balance + 10 WHERE id = 2"

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// Formats of stored data (docs/upgrading.md). internal/upgrade has a directory of samples
+// Formats of stored data (docs/upgrading.md). test/upgrade has a directory of samples
 // for each of them.
 const (
 	// Format is what this version writes.

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/exactjson/exacttest"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 )
 
 // TestNumber: every digit is there, whatever the type.

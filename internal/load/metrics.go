@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/promtext"
+	"github.com/qiao-tx/qiao/internal/scrape"
 )
 
 // serverFigures is what a server says of itself at one moment.
@@ -13,8 +13,8 @@ type serverFigures struct {
 	cpuSeconds, rssBytes, batches float64
 }
 
-// scrape reads the metrics of all servers and adds up their figures.
-func scrape(ctx context.Context, o Options) (serverFigures, error) {
+// scrapeAll reads the metrics of all servers and adds up their figures.
+func scrapeAll(ctx context.Context, o Options) (serverFigures, error) {
 	var sum serverFigures
 	for url := range strings.SplitSeq(o.Metrics, ",") {
 		f, err := scrapeOne(ctx, o.Secure, url)
@@ -28,8 +28,8 @@ func scrape(ctx context.Context, o Options) (serverFigures, error) {
 	return sum, nil
 }
 
-func scrapeOne(ctx context.Context, secure promtext.Dialer, url string) (serverFigures, error) {
-	values, err := promtext.FetchBy(ctx, secure, url)
+func scrapeOne(ctx context.Context, secure scrape.Dialer, url string) (serverFigures, error) {
+	values, err := scrape.FetchBy(ctx, secure, url)
 	if err != nil {
 		return serverFigures{}, err
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/promtext"
+	"github.com/qiao-tx/qiao/internal/scrape"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -31,7 +31,7 @@ type Options struct {
 	// transactions, with commas between: connections go to each in turn.
 	Target string
 	// Secure connects to the servers with TLS; nil is without.
-	Secure promtext.Dialer
+	Secure scrape.Dialer
 	// Application is the one that makes the load: default qiao-bench.
 	Application string
 	// Token is the secret by which the server knows the application, if it wants one.

@@ -47,7 +47,7 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 			disconnect(conn)
 		}
 	}()
-	before, figuresErr := scrape(ctx, o)
+	before, figuresErr := scrapeAll(ctx, o)
 
 	start := time.Now()
 	watch := startWatch(counts, start, progress)
@@ -79,7 +79,7 @@ func Run(ctx context.Context, o Options, progress func(Progress)) (*Report, erro
 	r.TxPerS = float64(r.Committed) / loaded.Sub(start).Seconds()
 	if figuresErr == nil {
 		var after serverFigures
-		if after, figuresErr = scrape(ctx, o); figuresErr == nil {
+		if after, figuresErr = scrapeAll(ctx, o); figuresErr == nil {
 			r.setServerFigures(before, after)
 		}
 	}

@@ -27,7 +27,7 @@ type javaBody struct {
 	message        protocol.Message
 }
 
-// loadJava reads testdata/java.jsonl, which internal/javapeer wrote and compares.
+// loadJava reads testdata/java.jsonl, which test/javaclient wrote and compares.
 func loadJava(tb testing.TB) []javaBody {
 	tb.Helper()
 	data, err := os.ReadFile("testdata/java.jsonl")

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
-	"github.com/qiao-tx/qiao/internal/exactjson/exacttest"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/compensation"

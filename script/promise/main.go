@@ -20,7 +20,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/qiao-tx/qiao/internal/upgrade"
+	"github.com/qiao-tx/qiao/test/upgrade"
 )
 
 const usage = `Runs each release's own black-box tests, examples and samples against the working tree.

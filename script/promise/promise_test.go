@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/upgrade"
+	"github.com/qiao-tx/qiao/test/upgrade"
 )
 
 // fakeResults makes the results of a run from entries of the form "action test output", separated by commas.

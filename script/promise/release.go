@@ -17,7 +17,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/upgrade"
+	"github.com/qiao-tx/qiao/test/upgrade"
 )
 
 // release has the tests of one release, in a tree with the present code.

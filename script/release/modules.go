@@ -48,7 +48,7 @@ func findModules(ctx context.Context, root string) ([]module, error) {
 // used in the tree only, where replace lines find it.
 func (m module) public() bool {
 	first, _, _ := strings.Cut(m.dir, "/")
-	return first != "internal" && first != "samples" && first != "script"
+	return first != "test" && first != "samples" && first != "script"
 }
 
 // tagOf is the tag by which Go finds a version of the module.

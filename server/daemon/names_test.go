@@ -21,7 +21,7 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/tm"

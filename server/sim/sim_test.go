@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
 )
 
 var (

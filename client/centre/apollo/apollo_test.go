@@ -19,8 +19,8 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 	"github.com/qiao-tx/qiao/client/centre/centretest"
 	"github.com/qiao-tx/qiao/client/naming/webapi"
-	"github.com/qiao-tx/qiao/internal/leaks"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 var (

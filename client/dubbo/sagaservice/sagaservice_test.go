@@ -36,7 +36,7 @@ import (
 	"github.com/qiao-tx/qiao/client/dubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/internal/testdubbo"
 	"github.com/qiao-tx/qiao/client/dubbo/sagaservice"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"

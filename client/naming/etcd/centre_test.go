@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 	"github.com/qiao-tx/qiao/client/centre/centretest"
 	"github.com/qiao-tx/qiao/client/naming/etcd"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func TestCentreConformance(t *testing.T) {

@@ -18,8 +18,8 @@ import (
 
 	"github.com/qiao-tx/qiao/client/naming/etcd"
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
-	"github.com/qiao-tx/qiao/internal/leaks"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // patience bounds what must happen but may take long on a busy machine.

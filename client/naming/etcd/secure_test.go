@@ -14,7 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/naming/etcd"
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // TestAuthentication: who has no permission is told so, and why.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/centre"
 	"github.com/qiao-tx/qiao/client/centre/centretest"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func TestCentreConformanceOnARealServer(t *testing.T) {

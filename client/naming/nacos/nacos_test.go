@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
-	"github.com/qiao-tx/qiao/internal/leaks"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // open gives each cluster a service of its own, too: in rnacos the clusters of a service cannot have nodes with

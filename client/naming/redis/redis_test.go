@@ -14,8 +14,8 @@ import (
 
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
 	"github.com/qiao-tx/qiao/client/naming/redis"
-	"github.com/qiao-tx/qiao/internal/leaks"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 type server struct{ *testenv.RedisServer }

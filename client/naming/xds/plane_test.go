@@ -23,7 +23,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/qiao-tx/qiao/client/naming"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // plane is a control plane: go-control-plane's server, which the test tells what Kubernetes would tell Istio's.

@@ -25,8 +25,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
-	"github.com/qiao-tx/qiao/internal/leaks"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 const cluster, one, two = "outbound|8091||qiao.seata.svc.cluster.local", "10.0.0.1:8091", "10.0.0.2:8091"

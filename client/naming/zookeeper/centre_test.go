@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/etcd"
 	"github.com/qiao-tx/qiao/client/naming/file"
 	"github.com/qiao-tx/qiao/client/naming/zookeeper"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 func TestCentreConformance(t *testing.T) {

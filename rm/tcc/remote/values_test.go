@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"pgregory.net/rapid"
 
-	"github.com/qiao-tx/qiao/internal/exactjson/exacttest"
+	"github.com/qiao-tx/qiao/internal/testing/exacttest"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc/remote"
 )

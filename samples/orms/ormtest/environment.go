@@ -16,8 +16,8 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/internal/promtext"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/scrape"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -87,7 +87,7 @@ func (e *Environment) Settled(t *testing.T, databases ...*Database) {
 	for _, d := range databases {
 		require.Equal(t, []string{"0"}, d.query(t, "SELECT COUNT(*) FROM undo_log"), "undo records")
 	}
-	metrics, err := promtext.Fetch(t.Context(), "http://"+e.address+"/metrics")
+	metrics, err := scrape.Fetch(t.Context(), "http://"+e.address+"/metrics")
 	require.NoError(t, err)
 	require.Contains(t, metrics, "qiao_store_locks")
 	require.Zero(t, metrics["qiao_store_locks"], "row locks")

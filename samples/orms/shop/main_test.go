@@ -11,7 +11,7 @@ import (
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/samples/orms/ormtest"
 	"github.com/qiao-tx/qiao/samples/orms/withgorm"
 	"github.com/qiao-tx/qiao/server/servertest"

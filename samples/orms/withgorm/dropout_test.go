@@ -15,7 +15,7 @@ import (
 	"gorm.io/gorm"
 
 	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/testenv"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/samples/orms/ormtest"
 	"github.com/qiao-tx/qiao/samples/orms/withgorm"
 )

@@ -3,14 +3,14 @@ package play
 import (
 	"fmt"
 
-	"github.com/qiao-tx/qiao/internal/promtext"
+	"github.com/qiao-tx/qiao/internal/scrape"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
 // The refusals of a crowd's orders.
 var noStock, noMoney = refused + service.ErrNoStock.Error(), refused + service.ErrNoMoney.Error()
 
-func timedOut(values promtext.Values) int64 {
+func timedOut(values scrape.Values) int64 {
 	return int64(values["qiao_transactions_timed_out_total"])
 }
 

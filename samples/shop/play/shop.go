@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/child"
-	"github.com/qiao-tx/qiao/internal/promtext"
+	"github.com/qiao-tx/qiao/internal/scrape"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -120,13 +120,13 @@ func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order)
 }
 
 // metrics are the coordinator's; of several the highest values, as a node of a cluster may know less than another.
-func (s *shop) metrics(ctx context.Context) (promtext.Values, error) {
+func (s *shop) metrics(ctx context.Context) (scrape.Values, error) {
 	if s.fleet.coordinator != nil {
-		return promtext.Fetch(ctx, "http://"+s.fleet.coordinator.Address+"/metrics")
+		return scrape.Fetch(ctx, "http://"+s.fleet.coordinator.Address+"/metrics")
 	}
-	all := promtext.Values{}
+	all := scrape.Values{}
 	for _, address := range s.fleet.elsewhere {
-		values, err := promtext.Fetch(ctx, "http://"+address+"/metrics")
+		values, err := scrape.Fetch(ctx, "http://"+address+"/metrics")
 		if err != nil {
 			return nil, err
 		}

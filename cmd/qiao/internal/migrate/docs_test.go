@@ -1,0 +1,62 @@
+package migrate
+
+import (
+	"maps"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// harness is a function in which each call of the documentation can stand.
+const harness = `package main
+
+import (
+	"context"
+	"database/sql"
+	"net/http"
+
+	"seata.apache.org/seata-go/pkg/client"
+	"seata.apache.org/seata-go/pkg/constant"
+	"seata.apache.org/seata-go/pkg/integration/gin"
+	"seata.apache.org/seata-go/pkg/integration/grpc"
+	"seata.apache.org/seata-go/pkg/rm/tcc"
+	"seata.apache.org/seata-go/pkg/tm"
+	"seata.apache.org/seata-go/pkg/util/log"
+)
+
+func example(ctx context.Context, f tm.CallbackWithCtx, dsn, x string, id int, service any, proxy *tcc.TCCServiceProxy, params any, request *http.Request) {
+	EXAMPLE
+}
+`
+
+// The page puts old calls beside what they become, and names what is left.
+func TestThePageAgrees(t *testing.T) {
+	page, err := os.ReadFile("../../../../docs/from-seata-go.md")
+	require.NoError(t, err)
+	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` \\| `([^`]+)` \\|$").FindAllStringSubmatch(string(page), -1)
+	require.Greater(t, len(rows), 12)
+	for _, row := range rows {
+		if strings.HasPrefix(row[1], "bac.") || strings.HasPrefix(row[1], "tm.GetBusiness") {
+			continue // by hand
+		}
+		dir := t.TempDir()
+		write(t, dir, "go.mod", "module example.com/m\n")
+		write(t, dir, "main.go", strings.Replace(harness, "EXAMPLE", row[1], 1))
+		plan, err := New(dir, "latest")
+		require.NoError(t, err)
+		i := slices.IndexFunc(plan.Files, func(f File) bool { return f.Name == "main.go" })
+		require.GreaterOrEqual(t, i, 0)
+		assert.Contains(t, string(plan.Files[i].New), "\t"+row[2]+"\n", row[1])
+	}
+	// The kinds of propagation and the lines of a log are rewritten like their neighbours.
+	alike := regexp.MustCompile(`^tm\.(Required|RequiresNew|NotSupported|Supports|Never|Mandatory|Propagation|CallbackWithCtx)$|^util/log\.|^constant\.|^datasource/sql\.|^rm\.|^client\.Init$|TCCServiceProxy$`)
+	for _, key := range slices.Sorted(maps.Keys(rules)) {
+		name := key[strings.LastIndexByte(key, '.')+1:]
+		assert.True(t, alike.MatchString(key) || strings.Contains(string(page), "."+name), "the page does not name %s", key)
+	}
+}

@@ -1,0 +1,99 @@
+//go:build unix
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const staticcheck = "honnef.co/go/tools/cmd/staticcheck@v0.8.2"
+
+// lint is make lint.
+func lint(ctx context.Context, r *report, _ []string) error {
+	modules, err := findModules()
+	if err != nil {
+		return err
+	}
+	check(ctx, r, modules, func(string) []string { return nil })
+	tests{module: ".", packages: []string{"./script/tidy"}}.run(ctx, r)
+	return nil
+}
+
+// check runs the checks of the source, those of one module after the other. They want the packages compiled
+// as the tests do, with these flags.
+func check(ctx context.Context, r *report, modules []string, flagsOf func(module string) []string) {
+	r.step("gofmt", func() (string, error) { return unformatted(ctx) })
+	for _, m := range modules {
+		compile := withLibraries(flagsOf(m))
+		flags := strings.Join(append(strings.Fields(os.Getenv("GOFLAGS")), compile...), " ")
+		r.step("go.mod is tidy ("+m+")", func() (string, error) { return output(ctx, "go", "-C", m, "mod", "tidy", "-diff") })
+		r.step("vet ("+m+")", func() (string, error) {
+			return output(ctx, slices.Concat([]string{"go", "-C", m, "vet"}, compile, []string{"./..."})...)
+		})
+		r.step("staticcheck ("+m+")", func() (string, error) {
+			return output(ctx, "env", "GOFLAGS="+flags, "go", "-C", m, "run", "-race=false", staticcheck, "./...")
+		})
+	}
+}
+
+// unformatted lists the files that gofmt would change.
+func unformatted(ctx context.Context) (string, error) {
+	args := []string{"gofmt", "-l"}
+	err := ourFiles(func(path string) {
+		if filepath.Ext(path) == ".go" {
+			args = append(args, path)
+		}
+	})
+	if err != nil {
+		return "", err
+	}
+	text, err := output(ctx, args...)
+	if err == nil && text != "" {
+		return text, errors.New("gofmt -w these files")
+	}
+	return text, err
+}
+
+// ofNeighbours are the modules whose libraries take minutes to compile: make neighbours checks and tests them.
+var ofNeighbours = []string{"client/pixiu", "test/jaeger"}
+
+// isOfNeighbours tells whether a directory is in one of them.
+func isOfNeighbours(dir string) bool {
+	return slices.ContainsFunc(ofNeighbours, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
+}
+
+// findModules returns the directories of the tree's modules, its root first, but for those that make neighbours has.
+func findModules() (modules []string, err error) {
+	err = ourFiles(func(path string) {
+		if filepath.Base(path) == "go.mod" && !isOfNeighbours(filepath.Dir(path)) {
+			modules = append(modules, filepath.Dir(path))
+		}
+	})
+	slices.SortFunc(modules, func(a, b string) int { return cmp.Or(cmp.Compare(len(a), len(b)), cmp.Compare(a, b)) })
+	if err == nil && (len(modules) == 0 || modules[0] != ".") {
+		err = errors.New("there is no go.mod here: run this at the root of the tree")
+	}
+	return modules, err
+}
+
+// ourFiles calls visit for each file of the tree that is no fixture and nothing built.
+func ourFiles(visit func(path string)) error {
+	return filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && path != "." && (entry.Name() == "testdata" || strings.HasPrefix(entry.Name(), ".")):
+			return filepath.SkipDir
+		case !entry.IsDir():
+			visit(path)
+		}
+		return nil
+	})
+}

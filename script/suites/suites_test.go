@@ -1,0 +1,196 @@
+//go:build unix
+
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/script/tidy"
+)
+
+// newTestReport writes to the buffer and keeps its files in a temporary directory.
+func newTestReport(t *testing.T) (*report, *bytes.Buffer) {
+	t.Helper()
+	t.Chdir(t.TempDir())
+	t.Setenv(testenv.ReportVariable, "") // and back, as a report sets it
+	var out bytes.Buffer
+	r, err := newReport(&out, "test")
+	require.NoError(t, err)
+	return r, &out
+}
+
+// testdata/events.json is what go test wrote of packages that are well, that fail in each
+// way there is, and that have no tests.
+func TestTheSummaryTellsWhatFailed(t *testing.T) {
+	events, err := filepath.Abs("testdata/events.json")
+	require.NoError(t, err)
+	datadriven.RunTest(t, "testdata/summary.txt", func(t *testing.T, _ *datadriven.TestData) string {
+		r, out := newTestReport(t)
+		file, err := os.Open(events)
+		require.NoError(t, err)
+		defer file.Close()
+		told, err := tests{module: ".", flags: []string{"-race"}}.read(r, file)
+		require.NoError(t, err)
+		require.True(t, told)
+		r.step("vet", func() (string, error) { return "x.go:1: odd", errors.New("exit status 1") })
+		require.ErrorIs(t, r.close(nil), errFailed)
+		text := strings.ReplaceAll(out.String(), r.dir, "DIR")
+		return regexp.MustCompile(`after \w+:`).ReplaceAllString(text, "after TIME:")
+	})
+}
+
+func TestTheCommandOfOtherModules(t *testing.T) {
+	run := tests{module: "client/gin", flags: []string{"-race", "-cpu=1,4"}, count: 5}
+	require.Equal(t, `go -C client/gin test -count=5 -race -cpu=1,4 ./inner -run '^TestA$/^it'\''s$'`,
+		run.repeat(ours+"/client/gin/inner", "TestA/it's"))
+	require.Equal(t, "go -C client/gin test -count=5 -race -cpu=1,4 .", run.repeat(ours+"/client/gin", ""))
+}
+
+// A package whose tests run without the race detector has nothing that it could find.
+func TestSequentialPackagesStartNoGoroutine(t *testing.T) {
+	const root = "../.."
+	var packages []string
+	for _, row := range tidy.Packages() {
+		packages = append(packages, ours+"/"+row.Path)
+	}
+	without, with := divide(packages)
+	require.Contains(t, without, ours+"/protocol/native")
+	require.Contains(t, with, ours+"/server/coordinator")
+	for _, pkg := range without {
+		files, err := filepath.Glob(filepath.Join(root, shortName(pkg), "*.go"))
+		require.NoError(t, err)
+		for _, name := range files {
+			file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+			require.NoError(t, err)
+			ast.Inspect(file, func(n ast.Node) bool {
+				_, started := n.(*ast.GoStmt)
+				call, ok := n.(*ast.SelectorExpr)
+				require.False(t, started || ok && call.Sel.Name == "Go", "%s starts a goroutine: see sequential in tests.go", name)
+				return true
+			})
+		}
+	}
+}
+
+// What go test cannot even begin is a failure with Go's reason.
+func TestARunThatTellsNothingHasFailed(t *testing.T) {
+	r, out := newTestReport(t)
+	tests{module: ".", packages: []string{"./nowhere"}}.run(t.Context(), r)
+	require.ErrorIs(t, r.close(nil), errFailed)
+	require.Contains(t, out.String(), "go: ")
+	require.True(t, strings.HasSuffix(out.String(), "\n0 passed, 1 failed, 0 skipped\n"), out)
+}
+
+func TestWhichPackageAFileBelongsTo(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, name := range []string{"saga/graph/testdata/deep/x.txt", "saga/graph/graph_test.go", "saga/doc.go", "docs/saga.md"} {
+		require.NoError(t, os.MkdirAll(filepath.Dir(name), 0o755))
+		require.NoError(t, os.WriteFile(name, nil, 0o600))
+	}
+	require.Equal(t, "saga/graph", packageOf("saga/graph/testdata/deep/x.txt"))
+	require.Equal(t, "saga/graph", packageOf("saga/graph/gone/x.go"))
+	require.Empty(t, packageOf("saga/doc.go"))
+	require.Empty(t, packageOf("docs/saga.md"))
+	modules := []string{".", "client/gin"}
+	for dir, want := range map[string][2]string{"client": {".", "./client"}, "client/gin": {"client/gin", "./"}, "client/gin/a": {"client/gin", "./a"}, "client/ginger": {".", "./client/ginger"}} {
+		module, below := moduleOf(modules, dir)
+		require.Equal(t, want, [2]string{module, below}, dir)
+	}
+	modules = []string{".", "client/gin", "samples/orms"}
+	for dir, want := range map[string]map[string]string{
+		"./client/gin": {"client/gin": "./"}, "./saga/...": {".": "./saga/..."}, "client/gin/...": {"client/gin": "./..."},
+		"./client/...": {".": "./client/...", "client/gin": "./..."}, "./...": {".": "./...", "client/gin": "./...", "samples/orms": "./..."},
+	} {
+		require.Equal(t, want, patternsOf(modules, dir), dir)
+	}
+	require.True(t, isOfNeighbours("client/pixiu") && isOfNeighbours("client/pixiu/gateway"))
+	require.False(t, isOfNeighbours("client") || isOfNeighbours("client/pixius"))
+}
+
+// go test remembers the result of a test that starts a program as long as the program's file
+// is the same, and that of one that lists the tree as long as no directory there has changed.
+func TestAnotherRunChangesNothingThatTestsRead(t *testing.T) {
+	r, _ := newTestReport(t)
+	program := filepath.Join(t.TempDir(), "qiao")
+	build := func(content string) (string, os.FileInfo) {
+		require.NoError(t, os.WriteFile(program, []byte(content), 0o755))
+		hash, err := fileHash(program)
+		require.NoError(t, err)
+		path, err := copyOf(program, "demo-"+hash)
+		require.NoError(t, err)
+		info, err := os.Stat(path)
+		require.NoError(t, err)
+		return path, info
+	}
+	first, was := build("one")
+	longAgo := was.ModTime().Add(-time.Hour)
+	require.NoError(t, os.Chtimes(first, longAgo, longAgo))
+	again, is := build("one")
+	require.Equal(t, first, again)
+	require.True(t, is.ModTime().Equal(longAgo))
+	other, _ := build("two")
+	require.NotEqual(t, first, other)
+	require.NoFileExists(t, first)
+
+	require.NoError(t, os.WriteFile(r.path("log"), nil, 0o600))
+	above := filepath.Dir(r.dir)
+	require.NoError(t, os.Chtimes(above, longAgo, longAgo))
+	require.NoError(t, empty(r.dir))
+	require.NoFileExists(t, r.path("log"))
+	is, err := os.Stat(above)
+	require.NoError(t, err)
+	require.True(t, is.ModTime().Equal(longAgo))
+}
+
+// A command, and what it started, end with the process that ran it, even by kill -9.
+func TestNothingOutlivesTheRun(t *testing.T) {
+	const variable = "QIAO_TEST_SUITES_FIFO"
+	if fifo := os.Getenv(variable); fifo != "" {
+		_, _ = output(t.Context(), "sh", "-c", "exec 4>"+fifo+"; echo begun >&4; sleep 1000 & wait")
+		return
+	}
+	fifo := filepath.Join(t.TempDir(), "fifo")
+	require.NoError(t, exec.Command("mkfifo", fifo).Run())
+	child := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+	child.Env = append(os.Environ(), variable+"="+fifo)
+	require.NoError(t, child.Start())
+	file, err := os.Open(fifo)
+	require.NoError(t, err)
+	defer file.Close()
+	begun, err := bufio.NewReader(io.LimitReader(file, 6)).ReadString('\n')
+	require.NoError(t, err)
+	require.Equal(t, "begun\n", begun)
+	require.NoError(t, child.Process.Kill())
+	_ = child.Wait() // it was killed
+	_, err = io.ReadAll(file)
+	require.NoError(t, err, "the end comes when nobody has the file open any more")
+}
+
+func TestTheSummaryCountsIntegrationTests(t *testing.T) {
+	r, out := newTestReport(t)
+	for _, test := range []string{"TestA", "TestB/MySQL"} {
+		require.NoError(t, r.event(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip}))
+		require.NoError(t, r.event(tests{}, event{Action: "skip", Package: ours, Test: test}))
+	}
+	require.NoError(t, r.close(nil))
+	require.Contains(t, out.String(), "\n2 tests need servers")
+	require.Contains(t, out.String(), "\n0 passed, 0 failed, 2 skipped")
+	require.Equal(t, "QIAO_INTEGRATION=1 go test -count=1 ./tm", tests{module: ".", environment: []string{integration}}.repeat(ours+"/tm", ""))
+}

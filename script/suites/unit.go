@@ -1,0 +1,61 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// testUnit is make test: the tests of the product's modules that need Go alone. It does what go test ./... does in each.
+func testUnit(ctx context.Context, r *report, _ []string) error {
+	modules, err := findModules()
+	if err != nil {
+		return err
+	}
+	packages, err := list(ctx, "./...")
+	if err != nil {
+		return err
+	}
+	environment, err := prepare(ctx, r, nil)
+	if err != nil {
+		return err
+	}
+	environment = append(environment, testenv.IntegrationVariable+"=")
+	var others sync.WaitGroup
+	defer others.Wait()
+	others.Go(func() {
+		var left []string
+		for _, m := range longestFirst(modules[1:]) {
+			if strings.HasPrefix(m, "client/") {
+				testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment, count: runs()})
+			} else {
+				left = append(left, m)
+			}
+		}
+		r.notRun("make integration also tests the modules " + strings.Join(left, ", "))
+	})
+	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment, count: runs()})
+	return nil
+}
+
+// testRoot runs more packages at once than there are processors, since tests mostly wait.
+func testRoot(ctx context.Context, r *report, t tests) {
+	t.packages = longestFirst(t.packages)
+	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+2)}
+	t.run(ctx, r)
+}
+
+// runs is the value of tests.count: CI believes no cached result.
+func runs() int {
+	if os.Getenv("CI") != "" {
+		return 1
+	}
+	return 0
+}

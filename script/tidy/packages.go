@@ -1,0 +1,87 @@
+package tidy
+
+import (
+	"go/ast"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// setPackages notes the table.
+func (t *tally) setPackages(rows []Package) {
+	t.rows = make(map[string]Package, len(rows))
+	for _, row := range rows {
+		if _, twice := t.rows[row.Path]; twice {
+			t.add(row.Path, 0, "layers", "the table has two rows for it")
+		}
+		t.rows[row.Path] = row
+	}
+}
+
+// mayImport lists what a package may import: the packages above it, and theirs.
+func (t *tally) mayImport(row Package) map[string]bool {
+	allowed := map[string]bool{"internal/backoff": true}
+	var add func(names []string)
+	add = func(names []string) {
+		for _, name := range names {
+			if !allowed[name] {
+				allowed[name] = true
+				add(t.rows[name].Imports)
+			}
+		}
+	}
+	add(row.Imports)
+	return allowed
+}
+
+func (t *tally) checkPackages() {
+	for _, dir := range slices.Sorted(maps.Keys(t.packages)) {
+		p := t.packages[dir]
+		if !slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) }) {
+			continue // the generator decides what is in it
+		}
+		t.checkDoc(dir, p)
+		row, ok := t.rows[dir]
+		if !ok {
+			t.add(dir, 0, "layers", "the package is not in the table: give it a row in script/tidy/layers.go")
+			continue
+		}
+		allowed := t.mayImport(row)
+		for _, file := range p.files {
+			if file.test {
+				continue
+			}
+			t.checkImports(file, allowed)
+			if row.Pure {
+				t.checkPurity(file)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(t.rows)) {
+		if t.packages[name] == nil {
+			t.add(name, 0, "layers", "the table has a row for it, the tree has no such package")
+		}
+	}
+}
+
+func (t *tally) checkDoc(dir string, p *pkg) {
+	if strings.TrimSpace(p.doc) == "" {
+		t.add(dir, 0, "doc", "the package has no comment: say what it is for")
+	}
+}
+
+func (t *tally) checkImports(file sourceFile, allowed map[string]bool) {
+	for _, spec := range file.ast.Imports {
+		row, ours := strings.CutPrefix(importPath(spec), t.module+"/")
+		if ours && !allowed[row] && !allowed["*"] {
+			t.add(file.name, t.line(spec.Pos()), "imports", "%s may not import %s", path.Dir(file.name), row)
+		}
+	}
+}
+
+func importPath(spec *ast.ImportSpec) string {
+	name, _ := strconv.Unquote(spec.Path.Value) // the parser accepted it
+	return name
+}

@@ -1,0 +1,78 @@
+package tidy
+
+import (
+	"bytes"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// heavy is what a service that only takes part must not link: server packages,
+// Raft, etcd, gRPC, a console, a database that it does not use.
+var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|internal)(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
+
+// light are the packages under internal that the SDK is made of.
+var light = regexp.MustCompile(`/internal/(backoff|certs|exactjson|inflight|phasetwo|redial|textfile|tracing)$`)
+
+// TestServiceLinksOnlyTheSDK lists what a program in a module of its own links
+// when it uses the SDK with MySQL.
+func TestServiceLinksOnlyTheSDK(t *testing.T) {
+	dir := service(t, `package main
+
+import (
+	"bytes"
+	_ "github.com/go-sql-driver/mysql"
+	_ "`+module+`/client"
+	_ "`+module+`/client/http"
+	_ "`+module+`/datasource"
+	_ "`+module+`/rm/tcc"
+	_ "`+module+`/saga"
+	_ "`+module+`/saga/httpservice"
+	_ "`+module+`/tm"
+)
+
+func main() {}
+`)
+	list := exec.Command("go", "list", "-mod=mod", "-deps", ".")
+	testenv.UsesTree()
+	list.Dir = dir
+	list.Env = append(os.Environ(), "GOWORK=off")
+	var complaints bytes.Buffer
+	list.Stderr = &complaints
+	out, err := list.Output()
+	require.NoError(t, err, complaints.String())
+	packages := strings.Fields(string(out))
+	require.Contains(t, packages, module+"/datasource")
+	for _, name := range packages {
+		if heavy.MatchString(name) && !light.MatchString(name) {
+			t.Errorf("a service that uses the SDK with MySQL links %s", name)
+		}
+	}
+}
+
+// service writes a program into a module of its own that uses this tree, and returns its
+// directory.
+func service(t *testing.T, program string) string {
+	t.Helper()
+	tree, err := filepath.Abs(root)
+	require.NoError(t, err)
+	mod, err := os.ReadFile(filepath.Join(tree, "go.mod"))
+	require.NoError(t, err)
+	sum, err := os.ReadFile(filepath.Join(tree, "go.sum"))
+	require.NoError(t, err)
+	// With the tree's own requirements nothing has to be looked up.
+	fresh := strings.Replace(string(mod), "module "+module, "module example.org/service", 1) +
+		"\nrequire " + module + " v0.0.0\nreplace " + module + " => " + tree + "\n"
+	dir := t.TempDir()
+	for name, text := range map[string]string{"go.mod": fresh, "go.sum": string(sum), "main.go": program} {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+	return dir
+}

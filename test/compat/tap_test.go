@@ -1,0 +1,78 @@
+//go:build linux
+
+package compat
+
+import (
+	"net"
+	"sync"
+	"testing"
+
+	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// tap stands between one client and its coordinator and notes every message.
+type tap struct {
+	*relay.Relay
+
+	mu   sync.Mutex
+	seen []seen
+}
+
+// seen is one message. Its type names its direction.
+type seen struct {
+	message protocol.Message
+	// frame is the type of what the frame carried: message itself, or what
+	// message is merged into.
+	frame protocol.TypeCode
+}
+
+func newTap(t *testing.T, from string) *tap {
+	t.Helper()
+	r := &tap{Relay: relay.New(t)}
+	r.From(net.ParseIP(from))
+	r.Watch(r.note)
+	return r
+}
+
+// mark is the number of messages seen; since returns those after a mark.
+func (r *tap) mark() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.seen)
+}
+
+func (r *tap) since(mark int) []seen {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return append([]seen(nil), r.seen[mark:]...)
+}
+
+// count is how many messages of a type were seen since a mark.
+func (r *tap) count(mark int, types ...protocol.TypeCode) (n int) {
+	for _, s := range r.since(mark) {
+		for _, t := range types {
+			if s.message.TypeCode() == t {
+				n++
+			}
+		}
+	}
+	return n
+}
+
+func (r *tap) note(m protocol.Message) {
+	parts := []protocol.Message{m}
+	switch whole := m.(type) {
+	case *protocol.Merged:
+		parts = whole.Messages
+	case *protocol.MergedResult:
+		parts = whole.Messages
+	case *protocol.BatchResult:
+		parts = whole.Messages
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, part := range parts {
+		r.seen = append(r.seen, seen{message: part, frame: m.TypeCode()})
+	}
+}

@@ -1,0 +1,65 @@
+package main
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// Two leaders are killed under load: others take over, and what was acknowledged
+// stands. How long it takes is for make failover to say.
+func TestLeadersAreKilled(t *testing.T) {
+	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
+	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
+	require.NoError(t, err)
+	require.Len(t, r.away, 2)
+	t.Log(r)
+}
+
+// steadyLeader is for tests in which no caller may see an error: an election may lose begins that were answered, by design.
+var steadyLeader = slices.Concat(testenv.Patient, testenv.SteadyLeader)
+
+// All nodes are restarted under load, each when the one before is ready: no caller sees an error.
+func TestRollingRestart(t *testing.T) {
+	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: steadyLeader}
+	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
+	require.NoError(t, err)
+	require.Empty(t, r.tally.failed)
+	require.Zero(t, r.tally.unknown)
+	t.Log(r)
+}
+
+// The check sees what it is for.
+func TestCheckSeesWhatIsLost(t *testing.T) {
+	for _, test := range []struct {
+		want, got decision
+		err       string
+	}{
+		{committed, committed, ""},
+		{rolledBack, rolledBack, ""},
+		{open, rolledBack, "nothing was committed"},
+		{committed, open, "ordered 0"},
+		{committed, rolledBack, "ordered 2"},
+		{rolledBack, committed, "ordered 1"},
+	} {
+		l := &load{wanted: map[string]decision{"x": test.want, "other": committed}, ordered: map[string]decision{"x": test.got, "other": committed}}
+		if test.want == open {
+			delete(l.wanted, "other")
+		}
+		_, err := l.check(t.Context())
+		if test.err == "" {
+			require.NoError(t, err)
+			continue
+		}
+		require.ErrorContains(t, err, test.err)
+	}
+	l := &load{wanted: map[string]decision{"x": committed}, ordered: make(map[string]decision)}
+	table{l}.order("x", rolledBack)
+	table{l}.order("x", committed)
+	_, err := l.check(t.Context())
+	require.ErrorContains(t, err, "to commit and to roll back")
+}

@@ -1,0 +1,335 @@
+//go:build linux
+
+package faults
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+const (
+	// ample is a time-out that no transaction of these tests reaches.
+	ample = 10 * time.Minute
+	// orphaned is the time-out of a transaction that nobody will decide.
+	orphaned = 3 * time.Second
+)
+
+// kill is one way to break a transfer: kill -9 who, at which step.
+type kill struct {
+	name string
+	// moment is alike for steps at which the same is durable: who has to get over the death
+	// finds no difference.
+	moment string
+	// undecided: the victim dies before the decision, whatever it would have been.
+	undecided bool
+	// ofMode: each mode has a way of its own to get over it.
+	ofMode bool
+	// victim is the process that dies and is started again.
+	victim func(*bank) *process
+	// arm has die called at the step.
+	arm func(b *bank, die func())
+	// timeout of the transaction.
+	timeout time.Duration
+	// want is the outcome; "" stands for what was asked for.
+	want string
+}
+
+func coordinatorOf(b *bank) *process { return b.coordinator }
+func tmOf(b *bank) *process          { return b.tm }
+func debitOf(b *bank) *process       { return b.debit }
+func creditOf(b *bank) *process      { return b.credit }
+
+// attempt is a kill in a transfer of a mode that is to end in one way.
+type attempt struct {
+	kill
+	mode   string
+	commit bool
+	die    func()
+}
+
+// attempts lists every kill in every mode with both decisions.
+func attempts() (all []attempt) {
+	for _, mode := range []string{modeAT, modeTCC, modeCall, modeXA} {
+		for _, commit := range []bool{true, false} {
+			for _, k := range kills(mode, commit) {
+				all = append(all, attempt{kill: k, mode: mode, commit: commit})
+			}
+		}
+	}
+	return all
+}
+
+// sharpest keeps one of the attempts that differ in nothing that matters to who has to
+// get over them. Modes, sides and decisions take turns in them.
+func sharpest(all []attempt) (kept []attempt) {
+	alike := map[string][]attempt{}
+	var kinds []string
+	for _, a := range all {
+		kind := a.moment
+		if a.ofMode {
+			kind += " under " + a.mode
+		}
+		if !a.undecided {
+			kind += " to be " + asked(a.commit)
+		}
+		if alike[kind] == nil {
+			kinds = append(kinds, kind)
+		}
+		alike[kind] = append(alike[kind], a)
+	}
+	for turn, kind := range kinds {
+		kept = append(kept, alike[kind][turn%len(alike[kind])])
+	}
+	return kept
+}
+
+// TestKillAtEveryStep kills each process at each step of a transaction, one
+// after the other on a bank that goes on. The long form does so in every mode with
+// both decisions.
+func TestKillAtEveryStep(t *testing.T) {
+	all, times := sharpest(attempts()), 1
+	if *long {
+		all, times = attempts(), *rounds
+	}
+	for _, mode := range []string{modeXA, modeAT, modeTCC, modeCall} { // the slowest first
+		t.Run(mode, func(t *testing.T) {
+			t.Parallel()
+			b := newBankFor(t, mode, testenv.MariaDB(t))
+			for round := range times {
+				for _, a := range all {
+					if a.mode != mode {
+						continue
+					}
+					name := a.name + ", to be " + asked(a.commit)
+					if round > 0 {
+						name += fmt.Sprintf(" again %d", round)
+					}
+					if !t.Run(name, func(t *testing.T) { b.survive(t, a) }) {
+						return // what follows would fail for this reason
+					}
+				}
+			}
+		})
+	}
+}
+
+// survive runs one transfer over a kill.
+func (b *bank) survive(t *testing.T, k attempt) {
+	victim := k.victim(b)
+	if victim == b.coordinator && !k.commit {
+		// On a busy machine it is away for longer than it is asked for a rollback: the time-out
+		// brings that about then.
+		k.timeout = min(k.timeout, time.Minute)
+	}
+	died := make(chan struct{})
+	k.die = func() {
+		victim.kill()
+		close(died)
+	}
+	k.arm(b, k.die)
+	o, answered := b.placeUntil(t, &k, died)
+	victim.start()
+	answer := <-answered
+	b.settle(t)
+
+	want, status := cmp.Or(k.want, asked(k.commit)), b.status(cmp.Or(answer.XID, b.relay.LastBegun()))
+	// A slow machine may need longer than the time-out for the whole transfer. The coordinator may notice that first, or the client.
+	timedOut := status == protocol.StatusTimeoutRollbacked.String() || strings.Contains(answer.Error, tm.ErrTimedOut.Error())
+	if k.timeout < ample && timedOut {
+		want = rolledBack
+	}
+	if k.undecided && victim == b.coordinator && status == protocol.StatusFinished.String() {
+		// The begin was lost, as a transaction without branches may be.
+		require.Equal(t, rolledBack, answer.Outcome, "what was told, with %q", answer.Error)
+		b.expect(o, rolledBack)
+		b.audit(t)
+		return
+	}
+	b.verify(t, o, answer, want)
+	if victim != b.tm {
+		assert.NotEqual(t, unknown, answer.Outcome, "what was told, with %q", answer.Error)
+	}
+}
+
+// placeUntil begins the transfer in which the victim dies. On a busy machine the transaction may
+// time out before it comes to that: another one then has twice the time.
+func (b *bank) placeUntil(t *testing.T, k *attempt, died <-chan struct{}) (order, <-chan told) {
+	t.Helper()
+	for ; ; k.timeout *= 2 {
+		o := b.newOrder(k.mode, k.commit, k.timeout)
+		answered := make(chan told, 1)
+		go func() { answered <- b.place(o) }()
+		select {
+		case <-died:
+			return o, answered
+		case answer := <-answered:
+			// Steps of a transaction that may time out come before its answer; others may come
+			// after it, and so may the death itself.
+			if k.timeout < ample && answer.Outcome == rolledBack && b.disarm() {
+				k.arm(b, k.die)
+				continue
+			}
+			answered <- answer
+			select {
+			case <-died:
+				return o, answered
+			case <-time.After(patience):
+				t.Fatalf("the step was never reached; the transfer: %+v", answer)
+			}
+		case <-time.After(patience):
+			t.Fatalf("the step was never reached, and the transfer does not end")
+		}
+	}
+}
+
+// disarm takes back what waits for a step, and reports whether something did.
+func (b *bank) disarm() bool {
+	b.mu.Lock()
+	armed := len(b.actions) > 0
+	clear(b.actions)
+	b.mu.Unlock()
+	return b.relay.Clear() || armed
+}
+
+// asked is the outcome that is asked for.
+func asked(commit bool) string {
+	if commit {
+		return committed
+	}
+	return rolledBack
+}
+
+// verify wants the transfer to have ended so: in the databases and for the
+// coordinator.
+func (b *bank) verify(t *testing.T, o order, answer told, want string) {
+	t.Helper()
+	x := cmp.Or(answer.XID, b.relay.LastBegun())
+	require.Contains(t, statuses[want], b.status(x), "the transfer: %+v", answer)
+	if answer.Outcome != unknown {
+		require.Equal(t, want, answer.Outcome, "what was told, with %q", answer.Error)
+	}
+	b.expect(o, want)
+	b.audit(t)
+}
+
+// kills lists all steps for a mode and a decision.
+func kills(mode string, commit bool) []kill {
+	all := killsOfTM(commit)
+	for _, rm := range []struct {
+		name   string
+		victim func(*bank) *process
+	}{{"debit", debitOf}, {"credit", creditOf}} {
+		all = append(all, killsOfRM(rm.name, rm.victim, mode, commit)...)
+	}
+	return append(all, killsOfCoordinator(mode, commit)...)
+}
+
+func killsOfTM(commit bool) []kill {
+	at := func(step string, timeout time.Duration, want string) kill {
+		return kill{
+			name: "TM " + step, moment: "TM " + step, undecided: want == rolledBack, victim: tmOf, timeout: timeout, want: want,
+			arm: func(b *bank, die func()) { b.arm(b.tm, step, 1, die) },
+		}
+	}
+	request := protocol.TypeGlobalRollback
+	if commit {
+		request = protocol.TypeGlobalCommit
+	}
+	return []kill{
+		at(afterBegin, orphaned, rolledBack),
+		at(afterFirstBranch, orphaned, rolledBack),
+		at(afterSecondBranch, orphaned, rolledBack),
+		at(beforeDecision, orphaned, rolledBack),
+		{
+			name: "TM after the decision is asked for", moment: "TM in the decision", victim: tmOf, timeout: ample,
+			arm: func(b *bank, die func()) {
+				b.relay.Set(relay.Trap{Message: request, Nth: 1, Fate: relay.Delivered, Act: die})
+			},
+		},
+		at(afterDecision, ample, ""),
+	}
+}
+
+// moments of a resource manager, by what is durable: the branch at the coordinator, then its
+// changes in the database, the order, and what the order wanted.
+var moments = map[string]string{
+	beforeRegister: "RM has nothing", afterRegister: "RM has a branch", beforeLocalCommit: "RM has a branch", afterLocalCommit: "RM has its changes",
+	orderReceived: "RM has an order", orderDone: "RM has obeyed",
+}
+
+func killsOfRM(name string, victim func(*bank) *process, mode string, commit bool) []kill {
+	at := func(step string, nth int, want string) kill {
+		return kill{
+			name: name + " " + step, moment: moments[step], undecided: want == rolledBack, ofMode: step != beforeRegister, victim: victim, timeout: ample, want: want,
+			arm: func(b *bank, die func()) { b.arm(victim(b), step, nth, die) },
+		}
+	}
+	steps := []kill{
+		at(beforeRegister, 1, rolledBack),
+		at(afterRegister, 1, rolledBack),
+		at(beforeLocalCommit, 1, rolledBack),
+		at(afterLocalCommit, 1, rolledBack),
+		at(orderReceived, 1, ""),
+		at(orderDone, 1, ""),
+	}
+	if mode == modeCall && commit {
+		return steps[:4] // it has no phase two
+	}
+	if mode == modeAT && commit {
+		return steps // its phase two is one statement
+	}
+	for _, step := range []struct{ name, like string }{{beforeLocalCommit, orderReceived}, {afterLocalCommit, orderDone}} {
+		k := at(step.name, 2, "")
+		k.name += " of phase two"
+		k.moment = moments[step.like]
+		steps = append(steps, k)
+	}
+	return steps
+}
+
+// killsOfCoordinator kills it when a request reaches it (nothing is durable
+// then), just after that (a race), when the answer leaves it (what it tells is
+// durable, but for a begin), and just after that.
+func killsOfCoordinator(mode string, commit bool) []kill {
+	messages := []protocol.TypeCode{
+		protocol.TypeGlobalBegin, protocol.TypeGlobalBeginResult,
+		protocol.TypeBranchRegister, protocol.TypeBranchRegisterResult,
+	}
+	switch {
+	case commit && mode == modeCall:
+		messages = append(messages, protocol.TypeGlobalCommit, protocol.TypeGlobalCommitResult)
+	case commit:
+		messages = append(messages, protocol.TypeGlobalCommit, protocol.TypeBranchCommit,
+			protocol.TypeBranchCommitResult, protocol.TypeGlobalCommitResult)
+	default:
+		messages = append(messages, protocol.TypeGlobalRollback, protocol.TypeBranchRollback,
+			protocol.TypeBranchRollbackResult, protocol.TypeGlobalRollbackResult)
+	}
+	var steps []kill
+	for _, m := range messages {
+		for _, fate := range []relay.Fate{relay.Lost, relay.Delivered} {
+			timeout := ample
+			if m == protocol.TypeGlobalBeginResult || fate == relay.Delivered && m == protocol.TypeGlobalBegin {
+				timeout = 4 * orphaned // the client begins again, and nobody knows of the first
+			}
+			name := fmt.Sprintf("coordinator %s %v", map[relay.Fate]string{relay.Lost: "before", relay.Delivered: "just after"}[fate], m)
+			steps = append(steps, kill{
+				name: name, moment: fmt.Sprint("coordinator at ", m), undecided: slices.Contains(messages[:4], m), victim: coordinatorOf, timeout: timeout,
+				arm: func(b *bank, die func()) { b.relay.Set(relay.Trap{Message: m, Nth: 1, Fate: fate, Act: die}) },
+			})
+		}
+	}
+	return steps
+}

@@ -1,0 +1,165 @@
+//go:build linux
+
+package history
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	_ "github.com/go-sql-driver/mysql" // driver "mysql"
+	_ "github.com/jackc/pgx/v5/stdlib" // driver "pgx"
+	"github.com/stretchr/testify/require"
+	_ "modernc.org/sqlite" // driver "sqlite"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+var (
+	serviceFile = flag.String("service", "", "be the process of the application that this file describes; for the tests themselves")
+	long        = flag.Duration("long", 0, "run the long form for so long: more transactions, and database servers are killed, too")
+	seed        = flag.Uint64("seed", 1, "decides what the clients do, and who is killed when")
+)
+
+// TestMain lets the test binary be the processes of the application.
+func TestMain(m *testing.M) {
+	flag.Parse()
+	err := flag.Set("test.parallel", "4") // the tests wait most of the time
+	if err == nil && *serviceFile == "" {
+		os.Exit(m.Run())
+	}
+	if err == nil {
+		err = beService(*serviceFile)
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+func beService(path string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	var s service
+	if err := json.Unmarshal(text, &s); err != nil {
+		return err
+	}
+	done := make(chan struct{})
+	go func() { // ends when the parent closes the standard input
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		close(done)
+	}()
+	return s.serve(context.Background(), done)
+}
+
+// sqlite is a new file.
+func sqlite(t *testing.T, name string) database {
+	return database{name, "sqlite", filepath.Join(t.TempDir(), "test.db") + "?_pragma=journal_mode(wal)&_pragma=synchronous(off)"}
+}
+
+// Transactions over four databases go on while processes of the application and the
+// coordinator are killed, and what their clients see keeps to the promised isolation level.
+func TestHistory(t *testing.T) {
+	if *long > 0 {
+		testLong(t)
+		return
+	}
+	t.Parallel()
+	r := newRun(t, *seed, 45, sqlite(t, "SQLite"), database{"MariaDB", "mysql", testenv.MariaDB(t)},
+		database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
+	r.coordinate(testenv.Qiao(t, quick...))
+	r.start(2, 4)
+	r.work("kill coordinator 1", "kill service 1")
+	require.Empty(t, r.end())
+}
+
+// quick has coordinators repeat their orders sooner than they do elsewhere.
+var quick = []string{"--disk-reserve-mib", "0", "--retry-after", "50ms", "--retry-max", "500ms", "--answer-timeout", "2s"}
+
+// two are coordinators that share a store.
+func two(t *testing.T, store []string) (nodes []*testenv.Coordinator) {
+	for range 2 {
+		nodes = append(nodes, testenv.Qiao(t, slices.Concat(store, quick)...))
+	}
+	return nodes
+}
+
+// mostRounds bounds the long form beside its time.
+const mostRounds = 1000
+
+// testLong makes one history after the other, each with the next seed. The servers of two
+// databases are killed, too, and processes stand still until their transactions have timed out.
+func testLong(t *testing.T) {
+	maria, mariaDSN := testenv.OwnMariaDB(t)
+	postgres, postgresDSN := testenv.OwnPostgreSQL(t)
+	redis := testenv.Redis(t)
+	kinds := []struct {
+		name  string
+		start func(*testing.T) []*testenv.Coordinator
+	}{
+		{"one", func(t *testing.T) []*testenv.Coordinator { return []*testenv.Coordinator{testenv.Qiao(t, quick...)} }},
+		{"a cluster", func(t *testing.T) []*testenv.Coordinator { return testenv.QiaoCluster(t, quick...).Nodes }},
+		{"two on MariaDB", func(t *testing.T) []*testenv.Coordinator { return two(t, testenv.StoreFlags(t, mariaDSN)) }},
+		{"two on PostgreSQL", func(t *testing.T) []*testenv.Coordinator { return two(t, testenv.StoreFlags(t, postgresDSN)) }},
+		{"two on Redis", func(t *testing.T) []*testenv.Coordinator { return two(t, redis.StoreFlags()) }},
+	}
+	for begin, round := time.Now(), *seed; time.Since(begin) < *long && round < *seed+mostRounds; round++ {
+		ok := t.Run(fmt.Sprint("seed ", round), func(t *testing.T) {
+			r := newRun(t, round, 400, sqlite(t, "SQLite"), database{"MariaDB", "mysql", mariaDSN},
+				database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", postgresDSN})
+			kind := kinds[int(round)%len(kinds)]
+			t.Log("coordinators: ", kind.name)
+			r.coordinate(kind.start(t)...)
+			r.start(3, 4)
+			for name, server := range map[string]*testenv.Server{"MariaDB": maria, "PostgreSQL": postgres} {
+				r.strikes["kill "+name] = func() {
+					server.Kill()
+					server.Restart()
+				}
+			}
+			r.strikes["pause MariaDB"] = func() { pause(maria.Process().Pid) }
+			r.work(r.any(14)...)
+			require.Empty(t, r.end(), "make history HISTORY='-seed %d' repeats the plans of this history", round)
+		})
+		if !ok {
+			return // its processes may have left the servers in any state
+		}
+	}
+}
+
+// The same work has anomalies where the coordinator hears of no row locks.
+func TestHistoryWithoutLocks(t *testing.T) {
+	t.Parallel()
+	const most = 10 // histories: whether a transaction gets between the steps of another is chance
+	for i := range uint64(most) {
+		if found := withoutLocks(t, *seed+i); len(found) > 0 {
+			t.Log(found)
+			return
+		}
+	}
+	t.Fatalf("no anomaly in %d histories", most)
+}
+
+func withoutLocks(t *testing.T, seed uint64) []Anomaly {
+	r := newRun(t, seed, 30, sqlite(t, "SQLite 1"), sqlite(t, "SQLite 2"))
+	r.coordinators = []string{servertest.Start(t)}
+	p := r.add(6)
+	p.service.Lockless = true
+	done, served := make(chan struct{}), make(chan error)
+	go func() { served <- p.service.serve(t.Context(), done) }()
+	r.work()
+	found := r.end()
+	close(done)
+	require.NoError(t, <-served)
+	return found
+}

@@ -1,0 +1,175 @@
+//go:build linux
+
+package javaclient
+
+import (
+	"flag"
+	"net/http"
+	"path"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/go-zookeeper/zk"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client/centre/apollo"
+	"github.com/qiao-tx/qiao/client/naming/file"
+	"github.com/qiao-tx/qiao/client/naming/namingserver"
+	"github.com/qiao-tx/qiao/client/naming/namingtest"
+	"github.com/qiao-tx/qiao/client/naming/zookeeper"
+	"github.com/qiao-tx/qiao/internal/testing/javapeer"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// TestUnmodifiedJavaClientFindsUsInEtcd: an unmodified client with registry.type
+// etcd3 finds our servers there, meets no error when one leaves, and gets over one
+// that is killed. (It looks for nodes that come only after a minute, and then every
+// ten seconds: org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient.)
+func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
+	t.Parallel()
+	e := testenv.Etcd(t)
+	var all []*testenv.Coordinator
+	for range 3 {
+		all = append(all, testenv.Qiao(t, "--registry-type", "etcd3", "--registry-etcd3-server-addr", e.Endpoint(),
+			"--registry-wait", "5m", "--registry-etcd3-lease-ttl", "10s", "--registry-leave-wait", "1h", "--drain-timeout", "2h"))
+	}
+	leaving, killed, staying := all[0], all[1], all[2]
+	java := StartFinding(t, "etcd3", e.Endpoint(), "java-etcd")
+	t.Run("begin and decide without branches", func(t *testing.T) { testNoBranches(t, java) })
+	t.Run("TCC", func(t *testing.T) { testTCC(t, java) })
+
+	// home begins a transaction and returns its coordinator. It is not decided: a
+	// client of Java sends the commit of a node that has just left to any other, as
+	// the nodes of Java share a store, which those of this release do not.
+	home := func() string {
+		x := begin(java)
+		return x[:strings.LastIndexByte(x, ':')]
+	}
+	for _, tc := range all {
+		require.Eventually(t, func() bool { return home() == tc.Address() }, patience, time.Millisecond)
+	}
+	// forgotten tells whether Java has a node on its list no more: it asks each one there, at random.
+	forgotten := func(ask func() bool) func() bool {
+		return func() bool {
+			for range 64 {
+				if !ask() {
+					return false
+				}
+			}
+			return true
+		}
+	}
+	require.NoError(t, leaving.Process().Signal(syscall.SIGTERM))
+	require.Eventually(t, forgotten(func() bool { return home() != leaving.Address() }), patience, 10*time.Millisecond, "a begin fails, or it is still listed")
+	leaving.Stop() // it need not wait for others
+	for range 50 {
+		assert.NotEqual(t, leaving.Address(), home())
+	}
+	killed.Kill()
+	require.Eventually(t, forgotten(func() bool {
+		return strings.HasPrefix(java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ample}).XID, staying.Address())
+	}), patience, 10*time.Millisecond)
+	t.Run("AT restores rows", func(t *testing.T) { testAT(t, java, testenv.MySQLServers()[0]) })
+}
+
+var neighbours = flag.Bool("neighbours", false, "also test with registries whose servers take long to get (make neighbours)")
+
+type silence struct{}
+
+func (silence) Printf(string, ...any) {}
+
+// keepInZooKeeper writes the document of Seata's configuration centre, where package client/naming/zookeeper reads it.
+func keepInZooKeeper(t *testing.T, address, document string) {
+	c, _, err := zk.Connect([]string{address}, time.Minute, zk.WithLogger(silence{}), zk.WithLogInfo(false))
+	require.NoError(t, err)
+	defer c.Close()
+	_, err = c.Create(path.Dir(zookeeper.DefaultDocument), nil, 0, zk.WorldACL(zk.PermAll))
+	require.NoError(t, err)
+	_, err = c.Create(zookeeper.DefaultDocument, []byte(document), 0, zk.WorldACL(zk.PermAll))
+	require.NoError(t, err)
+}
+
+// The other registries are read in the same way.
+func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
+	t.Parallel()
+	registries := map[string]func() (address string){
+		"zk":    func() string { return testenv.ZooKeeper(t).Addr() },
+		"redis": func() string { return testenv.Redis(t).Addr() },
+	}
+	if *neighbours {
+		registries["nacos"] = func() string { return testenv.Nacos(t, "").Addr() }
+		registries["consul"] = func() string { return testenv.Consul(t).Addr() }
+		registries["polaris"] = func() string { return testenv.Polaris(t).Addr() }
+	}
+	for name, start := range registries {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			kind, address := name, start()
+			if name == "polaris" { // which speaks the protocol of Nacos
+				kind = "nacos"
+			}
+			cluster, settings := "default", []string{"registry." + kind + ".db=0"}
+			if kind == "zk" { // the client's settings are there, too
+				cluster = "east"
+				keepInZooKeeper(t, address, "service.vgroupMapping.default_tx_group="+cluster)
+				settings = append(settings, "config.type=zk", "config.zk.serverAddr="+address)
+			}
+			tc := testenv.Qiao(t, "--registry-type", kind, "--registry-"+kind+"-server-addr", address, "--registry-"+kind+"-cluster", cluster, "--registry-wait", "60s")
+			java := StartFinding(t, kind, address, "java-"+kind, settings...)
+			testNoBranches(t, java)
+			assert.True(t, strings.HasPrefix(begin(java), tc.Address()))
+		})
+	}
+}
+
+// Somebody maps the transaction group to our server's cluster in Seata's naming server, which then tells our server; from
+// then on an unmodified client finds it there.
+func TestUnmodifiedJavaClientFindsUsInANamingServer(t *testing.T) {
+	if !*neighbours {
+		testenv.LeftTo(t, "make neighbours")
+	}
+	t.Parallel()
+	address := testenv.SeataNamingServer(t).Addr() // forgets a node of which it has not heard for 3 s
+	tc := testenv.Qiao(t, "--registry-type", "seata", "--registry-namingserver-server-addr", address, "--registry-namingserver-cluster", "east",
+		"--registry-wait", "60s", "--registry-namingserver-heartbeat-period", "100ms")
+	response, err := http.Post("http://"+address+"/naming/v1/addGroup?namespace=public&clusterName=east&unitName=&vGroup=default_tx_group", "", nil)
+	require.NoError(t, err)
+	require.NoError(t, response.Body.Close())
+	clients, err := namingserver.New(namingserver.Config{Servers: []string{address}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, clients.Close()) }()
+	namingtest.AwaitFound(t, clients, tc.Address())
+	java := StartFinding(t, "seata", address, "java-seata", "registry.seata.server-addr="+address)
+	testNoBranches(t, java)
+	assert.True(t, strings.HasPrefix(begin(java), tc.Address()))
+}
+
+// An unmodified client and ours learn from the same settings in Apollo where the coordinator is.
+func TestUnmodifiedJavaClientHasSettingsInApollo(t *testing.T) {
+	if !*neighbours {
+		testenv.LeftTo(t, "make neighbours")
+	}
+	t.Parallel()
+	testenv.NeedJava(t)
+	s, tc := testenv.Apollo(t), testenv.Qiao(t)
+	s.Release("shop", "seata", map[string]string{"service.vgroupMapping.default_tx_group": "east", "service.east.grouplist": tc.Address()})
+
+	classpath, err := javapeer.Compile("peer", "peer/src/main/java", "-Papollo")
+	require.NoError(t, err)
+	java := launch(t, classpath, "qiao.Peer", "", "java-apollo", "config.type=apollo", "config.apollo.apolloConfigService=http://"+s.Addr(),
+		"config.apollo.appId=shop", "config.apollo.namespace=seata", "apollo.cache-dir="+t.TempDir())
+	testNoBranches(t, java)
+	assert.True(t, strings.HasPrefix(begin(java), tc.Address()))
+
+	a, err := apollo.New(apollo.Config{Servers: []string{s.Addr()}, AppID: "shop"})
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, a.Close()) }()
+	settings, err := a.Centre("seata").Read(t.Context())
+	require.NoError(t, err)
+	nodes, err := file.Of("Apollo", settings).Nodes("east")
+	require.NoError(t, err)
+	assert.Equal(t, []string{tc.Address()}, nodes)
+}

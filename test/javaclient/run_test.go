@@ -1,0 +1,39 @@
+//go:build linux
+
+package javaclient
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testing/javapeer"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// rollbackWait is how long the Go SDK waits for the branches of a rollback: a third of the default TMTimeout. For those of a commit
+// it waits longer, as does the coordinator.
+const rollbackWait = 10 * time.Second
+
+// runInGo runs a global transaction, and returns when its branches have answered. Run itself must see to that, unless they are slow,
+// as a JVM on a busy machine is in its first phase two.
+func runInGo(t *testing.T, c *client.Client, name string, fn func(context.Context) error) error {
+	t.Helper()
+	var x string
+	var decided time.Time
+	err := c.TM().Run(t.Context(), tm.Options{Name: name, Timeout: ample * time.Millisecond}, func(ctx context.Context) error {
+		defer func() { x, decided = xid.FromContext(ctx), time.Now() }()
+		return fn(ctx)
+	})
+	if x != "" && time.Since(decided) >= min(rollbackWait, javapeer.AnswerTimeout) {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		_, err := c.TM().Wait(ctx, x)
+		require.NoError(t, err)
+	}
+	return err
+}

@@ -1,0 +1,121 @@
+package upgrade
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// What operators and scripts used of a release (commands, flags, settings and their
+// defaults, metrics, HTTP paths) is there in this version.
+func TestCommandsSettingsAndMetricsStay(t *testing.T) {
+	offers := map[string]bool{}
+	program := testenv.DemoProgram(t)
+	addCommands(t, offers, program, "qiao")
+	addSettings(t, offers)
+	alone := testenv.Qiao(t)
+	addMetrics(t, offers, alone.Address())
+	addMetrics(t, offers, testenv.QiaoCluster(t).Addresses()[0])
+	for _, path := range []string{"/health", "/metrics", "/version", "/vgroup/v1/addVGroup", "/vgroup/v1/removeVGroup", "/vgroup/v1/vGroups"} {
+		answer, err := http.Get("http://" + alone.Address() + path)
+		require.NoError(t, err)
+		require.NoError(t, answer.Body.Close())
+		if answer.StatusCode != http.StatusNotFound {
+			offers["path "+path] = true
+		}
+	}
+	if *release != "" {
+		record(t, "offers.txt", []byte(strings.Join(slices.Sorted(maps.Keys(offers)), "\n")+"\n"))
+	}
+	for _, file := range recorded(t, "offers.txt") {
+		for _, offer := range lines(t, file) {
+			if !offers[offer] && correctedOffers[offer] == "" {
+				t.Errorf("%s: this version lacks: %s", file, offer)
+			}
+		}
+	}
+}
+
+// correctedOffers were wrong in a release; beside each stands why nobody relies on it.
+var correctedOffers = map[string]string{
+	"setting retention 3m0s": "0, the default, keeps outcomes for 3 minutes or longer, as suits the store",
+}
+
+func lines(t *testing.T, file string) []string {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	return strings.Split(strings.TrimSpace(string(content)), "\n")
+}
+
+var (
+	commandLine = regexp.MustCompile(`^  ([a-z][a-z-]*) {2,}`)
+	flagLine    = regexp.MustCompile(`^ +(?:(-[a-zA-Z]), )?--([a-z0-9-]+)(?: ([a-zA-Z]+))?   `)
+)
+
+// addCommands adds a command with its flags and the commands below it, as --help lists them.
+func addCommands(t *testing.T, offers map[string]bool, program string, command string) {
+	t.Helper()
+	offers["command "+command] = true
+	help, err := exec.Command(program, append(strings.Fields(command)[1:], "--help")...).Output()
+	require.NoError(t, err, command)
+	section := ""
+	for line := range strings.Lines(string(help)) {
+		if line != "" && line[0] != ' ' {
+			section = strings.TrimSpace(line)
+			continue
+		}
+		if found := commandLine.FindStringSubmatch(line); found != nil && section == "Available Commands:" {
+			addCommands(t, offers, program, command+" "+found[1])
+		}
+		if found := flagLine.FindStringSubmatch(line); found != nil && strings.HasSuffix(section, "lags:") {
+			offers[strings.TrimRight(fmt.Sprintf("flag %s --%s %s", command, found[2], found[3]), " ")] = true
+			if found[1] != "" {
+				offers[fmt.Sprintf("flag %s %s", command, found[1])] = true
+			}
+		}
+	}
+}
+
+// settingRow is a row of the table in the documentation, which is made from the settings themselves.
+var settingRow = regexp.MustCompile("^\\| `([a-z0-9.-]+)` \\| (?:`([^`]*)`)? \\|.*\\| ([^|]*) \\|$")
+
+func addSettings(t *testing.T, offers map[string]bool) {
+	t.Helper()
+	for _, line := range lines(t, "../../docs/configuration.md") {
+		row := settingRow.FindStringSubmatch(line)
+		if row == nil {
+			continue
+		}
+		offers[strings.TrimSpace(fmt.Sprintf("setting %s %s", row[1], row[2]))] = true
+		for name := range strings.SplitSeq(strings.ReplaceAll(row[3], "`", ""), ", ") {
+			if name = strings.TrimSpace(name); name != "" {
+				offers["setting of Seata "+name] = true
+			}
+		}
+	}
+}
+
+func addMetrics(t *testing.T, offers map[string]bool, address string) {
+	t.Helper()
+	answer, err := http.Get("http://" + address + "/metrics")
+	require.NoError(t, err)
+	defer func() { _, _ = io.Copy(io.Discard, answer.Body); _ = answer.Body.Close() }()
+	for s := bufio.NewScanner(answer.Body); s.Scan(); {
+		if metric, is := strings.CutPrefix(s.Text(), "# TYPE qiao_"); is {
+			offers["metric qiao_"+metric] = true
+		}
+	}
+}

@@ -1,0 +1,322 @@
+package upgrade
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/klauspost/compress/zstd"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/storage"
+	"github.com/qiao-tx/qiao/storage/redis"
+	"github.com/qiao-tx/qiao/storage/replica"
+	"github.com/qiao-tx/qiao/storage/sqldb"
+)
+
+// What servers of earlier releases stored is there for this version: each transaction
+// in its status, with its branches and its locks.
+func TestStoresOpenWhole(t *testing.T) {
+	for _, format := range formats(t) {
+		for name, open := range map[string]func(*testing.T, string) storage.Store{
+			"one": openDirectory, "db": openMariaDB, "redis": openRedis,
+		} {
+			t.Run(filepath.Base(format)+"/"+name, func(t *testing.T) {
+				t.Parallel()
+				check(t, open(t, format), format, name)
+			})
+		}
+	}
+}
+
+// A copy has everything of a server's directory, and leaves that to the release which wrote it.
+func TestACopyDoesNotConvertItsSource(t *testing.T) {
+	t.Parallel()
+	const format = "testdata/format1"
+	program, from, to := testenv.QiaoProgram(t), directory(t, format, "one"), t.TempDir()
+	files := func() map[string]time.Time {
+		changed := map[string]time.Time{}
+		require.NoError(t, filepath.Walk(from, func(path string, info os.FileInfo, err error) error {
+			if err == nil {
+				changed[path] = info.ModTime()
+			}
+			return err
+		}))
+		return changed
+	}
+	before := files()
+	require.NoError(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+from, "--dry-run"))
+	require.NoError(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+from, "--to", "dir:"+to))
+	require.Equal(t, before, files())
+	check(t, openLog(t, to), format, "one")
+
+	node := filepath.Join(directory(t, format, "cluster"), "a")
+	require.ErrorContains(t, run(t.Context(), program, "store", "copy", "--from", "dir:"+node, "--dry-run"), "a cluster is named by the configuration file")
+}
+
+// A cluster that stopped begins again with this version, and what its nodes know can be
+// copied out of it.
+func TestClustersOpenWhole(t *testing.T) {
+	if !testenv.InNamespace() { // the nodes' addresses are fixed
+		testenv.RunInNamespace(t, testenv.QiaoVariable+"="+testenv.QiaoProgram(t), writeVariable+"="+*write)
+		return
+	}
+	if *write != "" {
+		writeDirectories(t, *write)
+	}
+	for _, format := range formats(t) {
+		check(t, openCluster(t, format), format, "cluster")
+	}
+}
+
+func formats(t *testing.T) []string {
+	t.Helper()
+	found, err := filepath.Glob("testdata/format*")
+	require.NoError(t, err)
+	require.NotEmpty(t, found)
+	return found
+}
+
+func check(t *testing.T, store storage.Store, format, name string) {
+	t.Helper()
+	defer func() { require.NoError(t, store.Close()) }()
+	checkTransactions(t, store, filepath.Join(format, name+".json"))
+	checkStates(t, store, filepath.Join(format, name+".states.zst"))
+}
+
+// transaction is what the program that filled a store knows of a transaction.
+type transaction struct {
+	Resource string
+	// May are the statuses that it may have: phase two was under way.
+	May []protocol.GlobalStatus
+	// Locked are the rows that it holds; Free are those that it has released.
+	Locked, Free []string
+}
+
+func checkTransactions(t *testing.T, store storage.Store, file string) {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	var all map[string]transaction
+	require.NoError(t, json.Unmarshal(content, &all))
+	require.NotEmpty(t, all)
+	for xid, want := range all {
+		state, err := store.Load(t.Context(), xid)
+		require.NoError(t, err, xid)
+		require.Contains(t, want.May, state.Global.Status, xid)
+		for _, row := range want.Locked {
+			var held *storage.LockHeld
+			err := store.CheckLocks(t.Context(), "another", rows(t, want.Resource, row))
+			require.ErrorAs(t, err, &held, "%s has lost its lock of %s", xid, row)
+			require.Equal(t, xid, held.Holder.XID, row)
+		}
+		for _, row := range want.Free {
+			require.NoError(t, store.CheckLocks(t.Context(), "another", rows(t, want.Resource, row)))
+		}
+	}
+}
+
+func rows(t *testing.T, resource, lockKey string) []storage.RowKey {
+	t.Helper()
+	keys, err := storage.RowKeys(resource, lockKey)
+	require.NoError(t, err)
+	return keys
+}
+
+// checkStates compares all that the store holds with what the release that wrote it read.
+func checkStates(t *testing.T, store storage.Store, file string) {
+	t.Helper()
+	found := map[string]storage.State{}
+	require.NoError(t, store.Scan(t.Context(), 0, func(s storage.State) bool {
+		found[s.XID] = s
+		return true
+	}))
+	if *write == filepath.Base(filepath.Dir(file)) {
+		text, err := json.Marshal(found)
+		require.NoError(t, err)
+		encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(file, encoder.EncodeAll(text, nil), 0o644))
+	}
+	var want map[string]storage.State
+	require.NoError(t, json.Unmarshal(unpack(t, file), &want))
+	require.Len(t, found, len(want))
+	for xid, state := range want {
+		require.Equal(t, state, found[xid])
+	}
+}
+
+func unpack(t *testing.T, file string) []byte {
+	t.Helper()
+	content, err := os.ReadFile(file)
+	require.NoError(t, err)
+	decoder, err := zstd.NewReader(nil)
+	require.NoError(t, err)
+	defer decoder.Close()
+	text, err := decoder.DecodeAll(content, nil)
+	require.NoError(t, err)
+	return text
+}
+
+func openDirectory(t *testing.T, format string) storage.Store {
+	return openLog(t, directory(t, format, "one"))
+}
+
+func openLog(t *testing.T, dir string) storage.Store {
+	t.Helper()
+	store, err := replica.Open(replica.Config{Dir: dir, ReserveBytes: -1})
+	require.NoError(t, err)
+	return store
+}
+
+// nodes is the list that the nodes of the stored cluster began with.
+const nodes = "a=127.0.0.1:18101,b=127.0.0.1:18102,c=127.0.0.1:18103"
+
+// openCluster takes the transactions out of a cluster, as its operator would.
+func openCluster(t *testing.T, format string) storage.Store {
+	t.Helper()
+	dirs := directory(t, format, "cluster")
+	program := testenv.QiaoProgram(t)
+	config := filepath.Join(dirs, "cluster.yaml")
+	require.NoError(t, os.WriteFile(config, []byte("cluster.nodes: "+nodes+"\ndata: "+filepath.Join(dirs, "c")+"\n"), 0o600))
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	var lent errgroup.Group
+	for _, name := range []string{"a", "b"} {
+		lent.Go(func() error {
+			err := run(ctx, program, "store", "lend", "--config", config, "--cluster-node", name, "--data", filepath.Join(dirs, name))
+			if ctx.Err() != nil { // the test has ended it
+				return nil
+			}
+			return err
+		})
+	}
+	out := filepath.Join(dirs, "out")
+	require.NoError(t, run(ctx, program, "store", "copy", "--from", config, "--from-node", "c", "--to", "dir:"+out))
+	cancel() // one lender is enough for the copy, and the other one is not told of the end if it came late
+	require.NoError(t, lent.Wait())
+	return openLog(t, out)
+}
+
+// patience ends a test that hangs.
+const patience = 2 * time.Minute
+
+func run(ctx context.Context, program string, arguments ...string) error {
+	text, err := exec.CommandContext(ctx, program, arguments...).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("qiao %s: %w\n%s", strings.Join(arguments, " "), err, text)
+	}
+	return nil
+}
+
+// directory unpacks the data directory of a server, or those of a cluster, of a release.
+func directory(t *testing.T, format, name string) string {
+	t.Helper()
+	dir := t.TempDir()
+	file, err := os.Open(decompressed(t, filepath.Join(format, "dirs.tar.zst")))
+	require.NoError(t, err)
+	defer file.Close()
+	archive := tar.NewReader(file)
+	for {
+		entry, err := archive.Next()
+		if errors.Is(err, io.EOF) {
+			return filepath.Join(dir, name)
+		}
+		require.NoError(t, err)
+		path := filepath.Join(dir, entry.Name)
+		switch {
+		case !strings.HasPrefix(entry.Name+"/", name+"/"):
+		case entry.Typeflag == tar.TypeDir:
+			require.NoError(t, os.MkdirAll(path, 0o700))
+		default:
+			require.NoError(t, writeSparse(path, archive))
+		}
+	}
+}
+
+// decompressed returns a file with the content of a compressed one. It is made once on a machine: with the race detector, 256 MiB of
+// zeros take half a minute.
+func decompressed(t *testing.T, file string) string {
+	t.Helper()
+	packed, err := os.ReadFile(file)
+	require.NoError(t, err)
+	dir, err := testenv.Cached("decompressed", packed, func(dir string) error {
+		decoder, err := zstd.NewReader(bytes.NewReader(packed))
+		if err != nil {
+			return err
+		}
+		defer decoder.Close()
+		return writeSparse(filepath.Join(dir, "content"), decoder)
+	})
+	require.NoError(t, err)
+	return filepath.Join(dir, "content")
+}
+
+// writeSparse writes a file, but for its zeros: most of a log's files are nothing else.
+func writeSparse(path string, content io.Reader) error {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	if err != nil {
+		return err
+	}
+	part, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	var size int64
+	for err == nil {
+		var n int
+		if n, err = content.Read(part); !bytes.Equal(part[:n], zeros[:n]) {
+			_, failed := file.WriteAt(part[:n], size)
+			err = cmp.Or(failed, err)
+		}
+		size += int64(n)
+	}
+	if err == io.EOF {
+		err = file.Truncate(size)
+	}
+	return errors.Join(err, file.Close())
+}
+
+func openMariaDB(t *testing.T, format string) storage.Store {
+	t.Helper()
+	dsn := testenv.MariaDB(t)
+	several, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	several.MultiStatements = true
+	db, err := sql.Open("mysql", several.FormatDSN())
+	require.NoError(t, err)
+	defer func() { require.NoError(t, db.Close()) }()
+	// The dump would fill a database of its own name.
+	settings, rest, found := strings.Cut(string(unpack(t, filepath.Join(format, "mariadb.sql.zst"))), "CREATE DATABASE")
+	require.True(t, found)
+	_, tables, found := strings.Cut(rest, "\nUSE `seata`;\n")
+	require.True(t, found)
+	_, err = db.ExecContext(t.Context(), settings+tables)
+	require.NoError(t, err)
+	store, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098"})
+	require.NoError(t, err)
+	return store
+}
+
+func openRedis(t *testing.T, format string) storage.Store {
+	t.Helper()
+	dir := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(dir, "dump.rdb"), unpack(t, filepath.Join(format, "redis.rdb.zst")), 0o644))
+	server := testenv.Redis(t, "--dir", dir, "--appendonly", "no")
+	store, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099"})
+	require.NoError(t, err)
+	return store
+}

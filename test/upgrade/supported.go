@@ -1,0 +1,54 @@
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"strings"
+)
+
+// packagesPage is the only list of the supported packages, so that the checks cover exactly what users read.
+const packagesPage = "docs/packages.md"
+
+// Supported returns the directories of the packages that users may import, relative to the root of the tree.
+func Supported(root string) ([]string, error) { return listed(root, "Supported packages") }
+
+var codeSpan = regexp.MustCompile("`([^`]+)`")
+
+// listed returns the packages in a section of packagesPage.
+func listed(root, heading string) (dirs []string, err error) {
+	page, err := os.ReadFile(filepath.Join(root, packagesPage))
+	if err != nil {
+		return nil, err
+	}
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	for _, span := range codeSpan.FindAllStringSubmatch(section, -1) {
+		dirs = append(dirs, span[1])
+	}
+	if len(dirs) == 0 {
+		return nil, fmt.Errorf("%s lists no package under %q", packagesPage, heading)
+	}
+	return dirs, nil
+}
+
+// Releases returns the commits of the releases whose programs must keep working.
+func Releases(root string) (commits []string, err error) {
+	entries, err := os.ReadDir(filepath.Join(root, "test/upgrade/testdata/releases"))
+	for _, entry := range entries {
+		commits = append(commits, entry.Name())
+	}
+	return commits, err
+}
+
+// ModuleOf returns the directory of the module that contains dir. Both are relative to root.
+func ModuleOf(root, dir string) string {
+	for ; dir != "."; dir = path.Dir(dir) {
+		if _, err := os.Stat(filepath.Join(root, dir, "go.mod")); err == nil {
+			break
+		}
+	}
+	return dir
+}
