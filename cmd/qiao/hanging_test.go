@@ -162,15 +162,14 @@ func (h *hanging) kept() {
 // away: the service dies before its transaction is decided, and comes back after an operator has
 // rolled it back.
 func (h *hanging) away() {
-	c, db, end := h.service()
-	tx, err := c.TM().Begin(h.Context(), tm.Options{Name: "order", Timeout: time.Hour})
-	require.NoError(h, err)
-	_, err = db.ExecContext(xid.NewContext(h.Context(), tx.XID()), "UPDATE stock SET amount = amount - 1 WHERE item = 'nut'")
+	_, db, end := h.service()
+	x := h.server.client("none").begin(time.Hour) // a client that is closed in good order would roll back its own
+	_, err := db.ExecContext(xid.NewContext(h.Context(), x), "UPDATE stock SET amount = amount - 1 WHERE item = 'nut'")
 	require.NoError(h, err)
 	end()
-	h.run("tx", "rollback", tx.XID(), "--reason", "the service died", "--wait", "0s")
+	h.run("tx", "rollback", x, "--reason", "the service died", "--wait", "0s")
 	d := h.stuck()
-	require.Equal(h, tx.XID(), d.XID)
+	require.Equal(h, x, d.XID)
 	text := h.run("tx", "show", d.XID)
 	require.Contains(h, text, "no service is connected")
 	out, err := command("doctor", "--server", h.server.address)
