@@ -98,8 +98,8 @@ func Packages() []Package {
 		{"rm/tcc/remote", false, "TCC participants that offer only HTTP or gRPC", []string{"rm/tcc/barrier", "internal/redial"}},
 
 		{"saga/statelang", pure, "Seata's JSON language for state machines: parses, checks, and locates errors",
-			[]string{"internal/exactjson", "internal/textfile"}},
-		{"saga/expression", pure, "the expressions and small scripts of state machines", []string{"internal/exactjson"}},
+			[]string{"saga/expression", "internal/textfile"}},
+		{"saga/expression", pure, "the expressions and small scripts of state machines", []string{"internal/exactjson", "internal/fromtext"}},
 		{"saga/machine", pure, "determines the next step and the statuses of a state machine's instance",
 			[]string{"saga/statelang", "saga/expression"}},
 		{"saga/javaerror", pure, "errors as Java's serialization writes them", []string{"saga/machine"}},
@@ -113,7 +113,7 @@ func Packages() []Package {
 		{"script/ddl", false, "runs the scripts that create tables", nil},
 		{"saga/graph", pure, "draws a state machine, and how far an instance has come", []string{"saga/machine"}},
 		{"saga/driver", false, "shared by the saga engines: claims on instances, recovery, retries of log writes, guarded calls, reports to the coordinator",
-			[]string{"saga/sagalog", "rm", "protocol/xid"}},
+			[]string{"saga/sagalog", "rm/action"}},
 		{"saga/states", false, "runs instances of state machines: makes the calls that saga/machine requests",
 			[]string{"saga/driver", "internal/exactjson"}},
 		{"saga/code", false, "runs sagas that are Go functions, as strands that take turns; signals",
@@ -177,6 +177,7 @@ func Packages() []Package {
 		{"client/pixiu/gateway", false, "Pixiu with this filter", []string{"client", "client/pixiu"}},
 
 		{"internal/exactjson", pure, "JSON in which numbers keep their type and every digit, even if Go has no type for them", nil},
+		{"internal/fromtext", pure, "values of sagas that remember the text from which they were parsed", []string{"internal/exactjson"}},
 		{"internal/testing/exacttest", false, "random values that reveal inexact conversions, for tests", nil},
 		{"internal/textfile", pure, "reads text files as people save them, and returns UTF-8", nil},
 		{"internal/redial", false, "an HTTP transport that leaves a connection on which a call got no answer in time", nil},
