@@ -1,10 +1,8 @@
 // Command demo is qiao demo without what it does not run, so that it is compiled in a
 // fraction of the time: make demo.
 //
-// Job: the processes of the demo, the real coordinator on its default store and the shop
-// on SQLite files, and the crowd of samples/shop/play.
-// Owner: make demo.
-// It must not know: how the coordinator, the services or the crowd work.
+// It consists of the processes of the demo, the real coordinator on its default store and the shop on SQLite files,
+// and the crowd of samples/shop/play.
 package main
 
 import (

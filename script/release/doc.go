@@ -5,10 +5,8 @@
 //	make release VERSION=v1.2.3   the files to download, in dist/
 //	git push origin main --follow-tags
 //
-// Job: versions of the tree's modules; programs, packages, image, chart, bills of materials and
-// checksums of one commit, the same bytes wherever they are built.
-// Owner: make tags and make release.
-// It must not know: what Qiao does.
+// It makes versions of the tree's modules; programs, packages, image, chart, bills of materials and checksums of one
+// commit, the same bytes wherever they are built.
 package main
 
 import (

@@ -1,6 +1,5 @@
 // Package jaeger tests that transactions are seen in a real Jaeger.
 //
-// Job: send the SDK's spans over OTLP, and look for the whole trace.
-// Owner: make neighbours, which compiles Jaeger the first time. The module is the tests' own.
-// It must not know: how the SDK makes spans.
+// Its job is to send the SDK's spans over OTLP, and look for the whole trace. make neighbours runs it, and compiles
+// Jaeger the first time.
 package jaeger

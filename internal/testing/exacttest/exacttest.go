@@ -1,10 +1,7 @@
 // Package exacttest makes the values that applications hand to Qiao, for tests.
 //
-// Job: random values that lose something wherever a way through the product is not
-// exact: integers of 64 bits, decimals, texts of all scripts, nulls, empty lists and maps,
-// dates.
-// Owner: the tests of whatever carries an application's values.
-// It must not know: what carries them.
+// It makes random values that lose something wherever a way through the product is not exact: integers of 64 bits,
+// decimals, texts of all scripts, nulls, empty lists and maps, dates.
 package exacttest
 
 import (

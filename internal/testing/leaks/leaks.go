@@ -1,8 +1,6 @@
 // Package leaks fails the tests of a package that leave goroutines behind.
 //
-// Job: wait until the goroutines that tests have started are gone, and name those that stay.
-// Owner: the TestMain of packages that start goroutines; no program imports it.
-// It must not know: what the goroutines do.
+// Its job is to wait until the goroutines that tests have started are gone, and name those that stay.
 package leaks
 
 import (

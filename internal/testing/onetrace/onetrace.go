@@ -1,8 +1,7 @@
 // Package onetrace tests that a transaction is a part of its caller's trace, whichever framework carries the calls.
 //
-// Job: run a transaction with a branch that is registered behind a call, and look for its spans in the caller's trace.
-// Owner: tests of the packages that carry transactions.
-// It must not know: any framework, or how a call takes the trace along.
+// Its job is to run a transaction with a branch that is registered behind a call, and look for its spans in the
+// caller's trace.
 package onetrace
 
 import (

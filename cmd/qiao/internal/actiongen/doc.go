@@ -1,10 +1,8 @@
 // Package actiongen writes the Go code that turns an annotated interface into TCC
 // actions and calls with a compensation.
 //
-// Job: read the interfaces of one Go file whose methods carry //qiao: comments;
-// say by line what is wrong with them; print the file that registers them.
-// Owner: qiao gen.
-// It must not know: files on a disk, coordinators.
+// Its job is to read the interfaces of one Go file whose methods carry //qiao: comments; say by line what is wrong
+// with them; print the file that registers them.
 //
 // A comment stands at the method of phase one and names the methods of phase two:
 //

@@ -1,9 +1,7 @@
 // Package migrate rewrites programs that use seata-go, so that they use this SDK.
 //
-// Job: find the calls of seata-go in a tree of Go modules, replace those that have a
-// counterpart, and tell what a person has to do about the others.
-// Owner: qiao migrate.
-// It must not know: how transactions work, or how the command line looks.
+// Its job is to find the calls of seata-go in a tree of Go modules, replace those that have a counterpart, and tell
+// what a person has to do about the others.
 //
 // Files are edited as text, at the places that the syntax tree gives, so that comments,
 // formatting, line ends and byte-order marks stay. Types come from go/types, which sees the

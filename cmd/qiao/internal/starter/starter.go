@@ -1,10 +1,7 @@
 // Package starter writes the beginning of a service: a Go module that compiles and
 // whose test runs a global transaction.
 //
-// Job: check what is asked for, fill the templates, put the module in its place as
-// a whole or not at all.
-// Owner: qiao new.
-// It must not know: command lines; what the templates' packages do.
+// Its job is to check what is asked for, fill the templates, put the module in its place as a whole or not at all.
 package starter
 
 import (
