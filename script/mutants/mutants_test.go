@@ -35,11 +35,13 @@ func TestTheListFitsTheSource(t *testing.T) {
 // One with a small package's tests; make mutants tries all. That the simulator sees such mistakes is for its own
 // tests to show.
 func TestMutantsAreCaught(t *testing.T) {
+	testenv.Integration(t)
 	require.NoError(t, run(t.Context(), []string{"a finished transaction takes another Batch"}, t.Output()))
 }
 
 // What a suite saw is told in a few words: by the simulator, by a part of a test, by Go.
 func TestWhatASuiteSaw(t *testing.T) {
+	testenv.Integration(t)
 	for output, want := range map[string]string{
 		"    sim_test.go:36: seed 7: 5 committed, 1 violations\n          at 3s: I1: committed twice\n        replay: go test\n--- FAIL: TestSeeds (0.1s)\n": "seed 7, 3s: I1: committed twice",
 		"--- FAIL: TestStories (0.1s)\n    --- FAIL: TestStories/tasks (0.1s)\nFAIL\n":                                                                       "TestStories/tasks",
@@ -51,6 +53,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 
 // A change that no suite sees is reported.
 func TestSurvivorsAreReported(t *testing.T) {
+	testenv.Integration(t)
 	m := changeOf("mode.go", "// nothingToDo tells whether a branch needs no order: its local part failed, or\n", "// nothingToDo:\n")
 	v, err := newBench(t).try(t.Context(), 0, &m)
 	require.NoError(t, err)
@@ -60,6 +63,7 @@ func TestSurvivorsAreReported(t *testing.T) {
 
 // A change that does not compile, or fits nowhere, shows nothing.
 func TestNoVerdict(t *testing.T) {
+	testenv.Integration(t)
 	b := newBench(t)
 	m := changeOf("phase.go", "\tfinished\n", "")
 	_, err := b.try(t.Context(), 0, &m)

@@ -28,6 +28,7 @@ func programs(page string) (found []string) {
 
 // A program that README.md or docs/ shows whole compiles as it stands in a module of its own.
 func TestProgramsInDocsCompile(t *testing.T) {
+	testenv.Integration(t)
 	pages, err := filepath.Glob(filepath.Join(root, "docs", "*.md"))
 	require.NoError(t, err)
 	for _, page := range append(pages, filepath.Join(root, "README.md")) {
@@ -41,6 +42,7 @@ func TestProgramsInDocsCompile(t *testing.T) {
 
 // The check itself tells a program that compiles from one that lacks an import.
 func TestProgramsAreToldFromFragments(t *testing.T) {
+	testenv.Integration(t)
 	page := "```go\nx := 1\n```\n\n```go\npackage main\n\nimport _ \"" + module + "/tm\"\n\nfunc main() {}\n```\n" +
 		"```go\npackage main\n\nfunc main() { tm.Run() }\n```\n"
 	found := programs(page)

@@ -13,6 +13,7 @@ import (
 // Two leaders are killed under load: others take over, and what was acknowledged
 // stands. How long it takes is for make failover to say.
 func TestLeadersAreKilled(t *testing.T) {
+	testenv.Integration(t)
 	o := options{kills: 2, how: "kill", callers: 16, pause: 300 * time.Millisecond, program: testenv.QiaoProgram(t), settings: testenv.Patient}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)
@@ -25,6 +26,7 @@ var steadyLeader = slices.Concat(testenv.Patient, testenv.SteadyLeader)
 
 // All nodes are restarted under load, each when the one before is ready: no caller sees an error.
 func TestRollingRestart(t *testing.T) {
+	testenv.Integration(t)
 	o := options{kills: 3, how: "roll", callers: 16, pause: 100 * time.Millisecond, program: testenv.QiaoProgram(t), settings: steadyLeader}
 	r, err := run(t.Context(), o, t.TempDir(), t.Logf)
 	require.NoError(t, err)

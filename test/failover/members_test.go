@@ -10,6 +10,7 @@ import (
 
 // One node becomes three, the lead changes, and two leave again: no caller sees an error.
 func TestMembersChangeUnderLoad(t *testing.T) {
+	testenv.Integration(t)
 	tally, err := changeMembers(t.Context(), options{callers: 4, program: testenv.QiaoProgram(t), settings: steadyLeader}, t.TempDir(), t.Logf)
 	require.NoError(t, err)
 	t.Log(tally)

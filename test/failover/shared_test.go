@@ -14,6 +14,7 @@ import (
 // load, and each comes back: no caller sees an error, and every branch gets the
 // order that its transaction was answered with.
 func TestNodesOnOneStoreComeAndGo(t *testing.T) {
+	testenv.Integration(t)
 	for name, store := range map[string]func(*testing.T) []string{
 		"MariaDB":    func(t *testing.T) []string { return testenv.StoreFlags(t, testenv.MariaDB(t)) },
 		"PostgreSQL": func(t *testing.T) []string { return testenv.StoreFlags(t, testenv.PostgreSQL(t)) },

@@ -34,6 +34,7 @@ const (
 // TestKillTheDatabase kills the server of the debit side under a transfer; the
 // resource manager lives on, and the server comes back after the answer.
 func TestKillTheDatabase(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	server, dsn := testenv.OwnMariaDB(t)
 	strikeAll(t, newBank(t, dsn), server, []strike{
@@ -57,6 +58,7 @@ func TestKillTheDatabase(t *testing.T) {
 // there again when the server has come back; and for the server of the credit
 // side, PostgreSQL, too.
 func TestKillThePreparedDatabase(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	maria, mariaDSN := testenv.OwnMariaDB(t)
 	postgres, postgresDSN := testenv.OwnPostgreSQL(t)

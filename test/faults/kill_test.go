@@ -99,6 +99,7 @@ func sharpest(all []attempt) (kept []attempt) {
 // after the other on a bank that goes on. The long form does so in every mode with
 // both decisions.
 func TestKillAtEveryStep(t *testing.T) {
+	testenv.Integration(t)
 	all, times := sharpest(attempts()), 1
 	if *long {
 		all, times = attempts(), *rounds

@@ -18,6 +18,7 @@ import (
 // TestStoppedCoordinator stops the coordinator without killing it, longer than
 // some transactions may last, while transfers go on being asked for.
 func TestStoppedCoordinator(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	pause, timeout := 6*time.Second, 5*time.Second
 	if *long {
@@ -63,6 +64,7 @@ func TestStoppedCoordinator(t *testing.T) {
 // TestSilentResource has one resource accept orders and never answer them. What
 // else is under way, in the same process too, ends while those who wait for it do not.
 func TestSilentResource(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	waiting, others := 60, 20
 	if *long {

@@ -70,6 +70,7 @@ func sqlite(t *testing.T, name string) database {
 // Transactions over four databases go on while processes of the application and the
 // coordinator are killed, and what their clients see keeps to the promised isolation level.
 func TestHistory(t *testing.T) {
+	testenv.Integration(t)
 	if *long > 0 {
 		testLong(t)
 		return
@@ -139,6 +140,7 @@ func testLong(t *testing.T) {
 
 // The same work has anomalies where the coordinator hears of no row locks.
 func TestHistoryWithoutLocks(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	const most = 10 // histories: whether a transaction gets between the steps of another is chance
 	for i := range uint64(most) {

@@ -44,6 +44,7 @@ func importJava(t *testing.T, tc *testenv.JavaCoordinator, s *ours) *coordinator
 // Transactions that ours has begun end, with the application going on, when its store
 // moves from the embedded log into a database.
 func TestOursFinishesWhatWasCopied(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	s := startOurs(t)
 	testMoved(t, &coordinator{name: "ours", address: s.address}, func() *coordinator {

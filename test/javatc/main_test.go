@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // long asks for what takes a Java coordinator minutes.
@@ -32,6 +33,7 @@ func TestMain(m *testing.M) {
 
 // TestTheSDKOnOurCoordinator needs no Java.
 func TestTheSDKOnOurCoordinator(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	s := startOurs(t)
 	tc := &coordinator{name: "ours", address: s.address, kill: s.kill, restart: func() { s.start() }}
@@ -42,6 +44,7 @@ func TestTheSDKOnOurCoordinator(t *testing.T) {
 // TestTheSDKOnAJavaCoordinator is one test, because a Java coordinator takes its time to
 // start.
 func TestTheSDKOnAJavaCoordinator(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	java, tc := startJava(t)
 	t.Run("registration", func(t *testing.T) { testRegistration(t, tc) })

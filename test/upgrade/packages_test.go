@@ -19,6 +19,8 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/gcexportdata"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 var release = flag.String("release", "", "record what this version offers, as the release with this commit")
@@ -45,6 +47,7 @@ func recorded(t *testing.T, name string) (files []string) {
 
 // Programs that compiled against a release compile against this version.
 func TestPackagesAreCompatible(t *testing.T) {
+	testenv.Integration(t)
 	current := loadSupported(t)
 	if *release != "" {
 		record(t, "packages.zip", archivePackages(t, current))

@@ -17,6 +17,7 @@ import (
 
 // See Unwatched. The one exception is of os.File, whose directories nobody reads together.
 func TestUnwatchedLibrariesDoNotSynchronizeForOthers(t *testing.T) {
+	Integration(t)
 	libraries, err := os.ReadFile("../../../go.sum")
 	require.NoError(t, err)
 	test, err := os.ReadFile("race_test.go")

@@ -53,6 +53,7 @@ func testEmptyDatabases(t *testing.T, server testenv.MySQLServer) {
 // TestServersDieWithTheirTestProcess runs this test binary as a child, kills it without a chance to clean up, and looks
 // for what is left. MySQL runs as MariaDB does; PostgreSQL may run as another user than the tests.
 func TestServersDieWithTheirTestProcess(t *testing.T) {
+	testenv.Integration(t)
 	if report := os.Getenv("QIAO_TESTENV_REPORT"); report != "" {
 		reportServersAndHang(t, report)
 	}
