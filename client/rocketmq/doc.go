@@ -23,7 +23,7 @@
 // it. The branch has what is needed to tell it, as Java Seata's TCCRocketMQ writes it, and
 // the coordinator keeps the branch until the broker has acknowledged the decision. So the
 // decision outlives the sender and any pause of broker or coordinator. It is carried out here for
-// messages of Java processes, too; docs/messages.md says why Java is to be kept from the reverse.
+// messages of Java processes, too; docs/rocketmq.md says why Java is to be kept from the reverse.
 //
 // A broker that has heard nothing for a while writes the half message anew and asks any
 // producer of the group about the copy, every 30 seconds and 15 times by default. The

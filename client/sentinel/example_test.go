@@ -71,7 +71,7 @@ func TestThePageShowsTheExamples(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
-	page, err := os.ReadFile("../../docs/transactions.md")
+	page, err := os.ReadFile("../../docs/flow-control.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), "\n## Flow control\n")
 	require.True(t, found)

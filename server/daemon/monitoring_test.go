@@ -84,7 +84,7 @@ func alertRules(t *testing.T) []alertRule {
 // metrics that exist.
 func TestDocumentationListsAllMetrics(t *testing.T) {
 	const (
-		path  = "../../docs/operating.md"
+		path  = "../../docs/monitoring.md"
 		begin = "<!-- metrics: written by make docs -->\n"
 		end   = "<!-- end of metrics -->"
 	)
@@ -124,7 +124,7 @@ func TestDocumentationListsAllMetrics(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte(before+begin+table.String()+end+after), 0o644))
 		return
 	}
-	require.Equal(t, table.String(), written, "docs/operating.md is stale: run make docs")
+	require.Equal(t, table.String(), written, "docs/monitoring.md is stale: run make docs")
 }
 
 // dashboardQueries are the queries of Grafana's dashboard by their panel and legend.

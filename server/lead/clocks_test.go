@@ -115,7 +115,7 @@ func withClocksApart(t *testing.T, test func(a *apart)) {
 	})
 }
 
-// What docs/cluster.md says of time-outs when the lead passes to a node with another
+// What docs/cluster-reference.md says of time-outs when the lead passes to a node with another
 // clock.
 func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, -time.Minute} {
