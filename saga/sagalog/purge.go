@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -26,7 +27,7 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
 	}
-	if err := s.purgeNodes(ctx, before); err != nil && !isDenied(err) { // nothing else needs DELETE on that table
+	if err := s.purgeNodes(ctx, before); err != nil && !sqlerr.Denied(err) { // nothing else needs DELETE on that table
 		return deleted, fmt.Errorf("saga log: delete old nodes: %w", err)
 	}
 	return deleted, nil

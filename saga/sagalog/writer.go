@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -171,11 +172,11 @@ func (w *connection) write(ctx context.Context, group []*entry) error {
 		w.store.pending.Store(false)
 		return err
 	}
-	if isDuplicate(err) {
+	if sqlerr.Duplicate(err) {
 		return fmt.Errorf("saga log: %w: %w", ErrExists, err)
 	}
 	w.drop()
-	if isValue(err) {
+	if sqlerr.BadValue(err) {
 		return fmt.Errorf("saga log: %w: %w", ErrValue, err)
 	}
 	return fmt.Errorf("saga log: %w", err)
