@@ -54,7 +54,7 @@ func TestTheEcosystemIsAsItsPageSays(t *testing.T) {
 		assert.Empty(t, versions, "%s does not require them", module)
 	}
 
-	packages := regexp.MustCompile("`((?:client|cmd|datasource|internal|outbox|rm|samples|server|storage)(?:/[a-z0-9/]+)?)`")
+	packages := regexp.MustCompile("`((?:client|cmd|datasource|internal|test|outbox|rm|samples|server|storage)(?:/[a-z0-9/]+)?)`")
 	tests := regexp.MustCompile(`\bTest[A-Z]\w+`)
 	for _, row := range strings.Split(page, "\n") {
 		var sources strings.Builder
