@@ -62,8 +62,7 @@ CREATE TABLE IF NOT EXISTS seata_state_inst (
     gmt_end                  TIMESTAMP(3),
     PRIMARY KEY (id, machine_inst_id)
 );
-CREATE INDEX IF NOT EXISTS idx_seata_state_inst_machine ON seata_state_inst (machine_inst_id);
-CREATE INDEX IF NOT EXISTS idx_seata_state_inst_signal ON seata_state_inst (machine_inst_id, name) WHERE type = 'Signal' AND status = 'RU';
+CREATE INDEX IF NOT EXISTS idx_seata_state_inst_machine ON seata_state_inst (machine_inst_id, status, name);
 
 -- The processes that run sagas. alive_until is in milliseconds since 1970.
 CREATE TABLE IF NOT EXISTS qiao_saga_node (
