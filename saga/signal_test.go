@@ -87,6 +87,8 @@ func TestSignalsReadLinearly(t *testing.T) {
 // uncancelled keeps Close from ending the session of a search for signals.
 type uncancelled struct{ *sagalog.SQL }
 
+func (uncancelled) ReadsSignalsFor(sagalog.Store) bool { return true }
+
 func (s uncancelled) SignalsNamed(ctx context.Context, ids, names []string) ([]*machine.Row, error) {
 	return s.SQL.SignalsNamed(context.WithoutCancel(ctx), ids, names)
 }
@@ -109,4 +111,24 @@ func TestASignalToASagaThatHasEnded(t *testing.T) {
 			}
 		}
 	}
+}
+
+// decoding is a wrapper that changes what it reads, as one that encrypts the log would.
+type decoding struct{ *sagalog.Memory }
+
+func (s decoding) Signals(ctx context.Context, ids []string) ([]*machine.Row, error) {
+	rows, err := s.Memory.Signals(ctx, ids)
+	for _, r := range rows {
+		r.Input = "70"
+	}
+	return rows, err
+}
+
+func TestSignalsAreReadThroughAWrapperOfTheStore(t *testing.T) {
+	e := openEngine(t, saga.Config{Store: decoding{sagalog.NewMemory()}})
+	id := starter(t, e, 0, func(c *saga.Context, _ int) (int, error) { return saga.Await[int](c, "paid", 0) })()
+	require.NoError(t, e.Signal(t.Context(), id, "paid", "encoded", saga.SignalOptions{}))
+	ended, err := e.Wait(t.Context(), id)
+	require.NoError(t, err)
+	assert.Equal(t, machine.Succeeded, ended.Status)
 }

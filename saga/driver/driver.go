@@ -194,7 +194,7 @@ func (d *Driver) DefinitionOf(ctx context.Context, i *machine.Instance) (sagalog
 
 // Instance is that of sagalog.SignalReader, for any store.
 func (d *Driver) Instance(ctx context.Context, id string) (*machine.Instance, error) {
-	if store, ok := d.Store.(sagalog.SignalReader); ok {
+	if store, ok := d.Store.(sagalog.SignalReader); ok && store.ReadsSignalsFor(d.Store) {
 		return store.Instance(ctx, id)
 	}
 	log, err := d.Store.Load(ctx, id)
@@ -206,7 +206,7 @@ func (d *Driver) Instance(ctx context.Context, id string) (*machine.Instance, er
 
 // Signals returns the pending signals of instances: at least those with the given names.
 func (d *Driver) Signals(ctx context.Context, ids, names []string) ([]*machine.Row, error) {
-	if store, ok := d.Store.(sagalog.SignalReader); ok {
+	if store, ok := d.Store.(sagalog.SignalReader); ok && store.ReadsSignalsFor(d.Store) {
 		return store.SignalsNamed(ctx, ids, names)
 	}
 	return d.Store.Signals(ctx, ids)

@@ -9,6 +9,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
+// ReadsSignalsFor implements SignalReader.
+func (s *SQL) ReadsSignalsFor(store Store) bool { return store == s }
+
 // Instance implements SignalReader.
 func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance, err error) {
 	if err := s.settle(ctx); err != nil {
@@ -31,7 +34,6 @@ func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*mac
 		for names := range slices.Chunk(names, loadChunk) {
 			instances, args := list(ids)
 			named, more := list(names)
-			// The partial index on pending signals needs literals here.
 			err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+instances+
 				" AND name IN "+named+" AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id", append(args, more...),
 				func(r *record) error { all = append(all, r.row()); return nil })
@@ -42,6 +44,9 @@ func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*mac
 	}
 	return all, nil
 }
+
+// ReadsSignalsFor implements SignalReader.
+func (m *Memory) ReadsSignalsFor(store Store) bool { return store == m }
 
 // Instance implements SignalReader.
 func (m *Memory) Instance(_ context.Context, id string) (*machine.Instance, error) {

@@ -116,6 +116,10 @@ type Releaser interface {
 
 // SignalReader is a Store in which the cost of a signal does not grow with the log of its saga.
 type SignalReader interface {
+	// ReadsSignalsFor reports whether the other two methods may replace Load and Signals of an engine's store.
+	// SQL and Memory say so only of themselves: a wrapper that embeds one inherits the methods, and would be
+	// bypassed. It opts in by returning true.
+	ReadsSignalsFor(store Store) bool
 	// Instance reads at least the ID, MachineID, Status, Compensation and Live of an instance.
 	Instance(ctx context.Context, id string) (*machine.Instance, error)
 	// SignalsNamed is Signals for some names. The signals of one instance and name come oldest first.
