@@ -213,3 +213,17 @@ func TestCloseReleasesAMachineAfterItsCall(t *testing.T) {
 		assert.Equal(t, []int{70}, s.refunded)
 	})
 }
+
+func TestForwardLeavesAReleasedCompensationToRecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newSeller(t)
+		id := s.interrupt(services{"ship": func() error { return errors.New("sold out") },
+			"refund": func(ctx context.Context, _ inAmount) { <-ctx.Done() }}, sale)
+		e := s.open("b", services{"ship": func() { t.Error("a sale is shipped that may be refunded") }}, sale)
+		_, err := e.Forward(t.Context(), id, nil) // as a coordinator that retries a commit
+		require.ErrorIs(t, err, saga.ErrRunning)
+		_, err = e.SkipAndForward(t.Context(), id, nil)
+		require.ErrorIs(t, err, saga.ErrRunning)
+		s.finishes(e, id)
+	})
+}

@@ -15,6 +15,9 @@ import (
 // state that failed.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, skip bool) (*driver.Saga, error) {
 	return e.operate(ctx, id, params, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
+		if err := e.checkNotCompensating(x.Instance); err != nil {
+			return machine.Step{}, err
+		}
 		return x.Forward(time.Now(), params, skip, e.childCompensation(ctx))
 	})
 }
@@ -33,6 +36,9 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 // named by its id.
 func (e *Engine) ForwardExcept(ctx context.Context, id, run string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, _ map[string]any) (machine.Step, error) {
+		if err := e.checkNotCompensating(x.Instance); err != nil {
+			return machine.Step{}, err
+		}
 		return x.ForwardExcept(time.Now(), run, e.childCompensation(ctx))
 	})
 }
@@ -42,6 +48,15 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, run string) (*driver.
 	return e.operate(ctx, id, nil, func(x *machine.Execution, _ map[string]any) (machine.Step, error) {
 		return x.CompensateExcept(time.Now(), run)
 	})
+}
+
+// checkNotCompensating leaves a saga that was released in the middle of its compensation to recovery. Going forward
+// would build on steps that may be undone.
+func (e *Engine) checkNotCompensating(i *machine.Instance) error {
+	if err := driver.Taken(i, e.Timeout); err != nil && i.Compensation == machine.Running {
+		return fmt.Errorf("saga %s: %w", i.ID, err)
+	}
+	return nil
 }
 
 // operate takes a saga up that is not running.
