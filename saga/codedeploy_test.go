@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -173,6 +174,12 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 	for _, source := range valueSources {
 		forBothLogs(t, source, func(t *testing.T, log, writer sagalog.Store) {
 			id := leaveWaiting(t, writer, source, charged{"a", 70})
+			if writer != log && strings.HasSuffix(source, "signal") { // the log lacks the type, so only Replay objects
+				_, err := deploy(t, log, source, renamed{}).Replay(t.Context())
+				require.ErrorIs(t, err, saga.ErrChanged)
+				assert.Regexp(t, `"Amount".*"Cents"`, err.Error())
+				return
+			}
 			for range 2 { // the first attempt must not make the second trust the log
 				b := deploy(t, log, source, renamed{})
 				err := b.resume(t, id)
@@ -234,6 +241,20 @@ func TestASignalThatNeverMatchedIsNoChange(t *testing.T) {
 		_, err := e.Recover(t.Context())
 		require.NoError(t, err)
 	})
+}
+
+func TestUnchangedCodeUndoesASagaWhoseSignalLooksRenamed(t *testing.T) {
+	for _, source := range []string{"signal", "pending signal"} {
+		forBothLogs(t, source, func(t *testing.T, log, writer sagalog.Store) {
+			id := leaveWaiting(t, writer, source, map[string]any{"Amount": 70, "Bank": "b"}) // without the optional ID
+			b := deploy(t, log, source, charged{})
+			mustRecover(t, b.Engine, 1)
+			_, err := b.Wait(t.Context(), id)
+			require.NoError(t, err)
+			assert.Equal(t, []string{"{ 70}"}, b.refunds)
+			assert.Contains(t, b.logged.String(), "the code does not match the log")
+		})
+	}
 }
 
 func TestASignalFromAnotherBuildOfItsType(t *testing.T) {

@@ -84,9 +84,6 @@ func (r *run) toUndo() ([]*command, error) {
 			return nil, r.undoIsGone(cmd)
 		}
 	}
-	if len(todo) > 0 && r.suspect != nil {
-		return nil, r.suspect
-	}
 	return todo, nil
 }
 

@@ -56,7 +56,7 @@ type run struct {
 	first bool
 	// dry: the run stops at the end of the log.
 	dry bool
-	// suspect is a likely change of the code, with which the saga may go on but not be undone.
+	// suspect is a possible change of the code. Only a dry run fails for it, as the code may well be unchanged.
 	suspect error
 	// hint is a possible reason for the function to depart from the log.
 	hint string
