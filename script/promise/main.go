@@ -6,7 +6,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log"
@@ -49,7 +48,7 @@ func main() {
 	pflag.IntVar(&o.jobs, "jobs", runtime.NumCPU()+2, "how many packages run at once")
 	pflag.BoolVar(&o.compileOnly, "compile-only", false, "compile the tests without running them")
 	pflag.BoolVar(&o.keep, "keep", false, "keep the temporary trees, to repeat a test there with go test")
-	pflag.BoolVar(&o.json, "json", false, "print the report as JSON")
+	pflag.BoolVar(&o.json, "json", false, "print a line of JSON for each package, then one for each release")
 	pflag.Usage = func() { fmt.Fprint(os.Stderr, usage, pflag.CommandLine.FlagUsages()) }
 	pflag.Parse()
 	log.SetFlags(0)
@@ -91,19 +90,14 @@ func run(ctx context.Context, o options) error {
 	}
 	// The releases' test helpers read these. No test may skip because a server is missing.
 	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1"}
-	runner{o.jobs, o.compileOnly, env}.runAll(ctx, releases)
+	runner{o.jobs, o.compileOnly, env, report{os.Stdout, o.json}}.runAll(ctx, releases)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
-	}
-	if o.json {
-		err = json.NewEncoder(os.Stdout).Encode(releases)
-	} else {
-		printReport(os.Stdout, releases)
 	}
 	if slices.ContainsFunc(releases, (*release).failed) {
 		return errors.New("results differ from what is expected: docs/packages.md says what to do")
 	}
-	return err
+	return nil
 }
 
 // prepare builds the tree of each selected release below scratch.

@@ -155,12 +155,11 @@ func TestOldTestsRunAgainstThePresentCode(t *testing.T) {
 	inRepository(t)
 	releases, err := prepare(t.Context(), t.TempDir(), options{})
 	require.NoError(t, err)
-	runner{jobs: 2}.runAll(t.Context(), releases)
+	var out strings.Builder
+	runner{jobs: 1, report: report{w: &out}}.runAll(t.Context(), releases)
 	require.True(t, releases[0].failed())
-	var report strings.Builder
-	printReport(&report, releases)
-	assert.Regexp(t, `(?s)FAIL v1 b .*undefined: b.Gone.*FAIL v1 samples/s .*undefined: b.Gone`, report.String())
-	assert.Contains(t, report.String(), `v1: 2 passed, 1 differed as expected, 0 flaky, 2 failed
+	assert.Regexp(t, `(?s)FAIL v1 b .*undefined: b.Gone.*FAIL v1 samples/s .*undefined: b.Gone`, out.String())
+	assert.Contains(t, out.String(), `v1: 2 passed, 1 differed as expected, 0 flaky, 2 failed
      1  corrects: N was 1
      1  left out: slow
      2  left out: white-box

@@ -22,11 +22,11 @@ import (
 
 // release has the tests of one release, in a tree with the present code.
 type release struct {
-	Commit string   `json:"release"`
-	Suites []*suite `json:"packages"`
+	Commit string
+	Suites []*suite
 	// WhiteBox counts the tests inside supported packages, and all tests of the other packages.
-	WhiteBox int `json:"whiteBox"`
-	Reworded int `json:"rewordedMessages"`
+	WhiteBox int
+	Reworded int
 }
 
 // checkOut builds the release's tree and selects the tests of the given packages, or of all.
@@ -105,7 +105,7 @@ func (r *release) suite(dir string) *suite {
 func (r *release) add(tree, dir string, tests []string) {
 	s := r.suite(dir)
 	if s == nil {
-		s = &suite{Package: dir, commit: r.Commit, tree: tree}
+		s = &suite{Package: dir, Commit: r.Commit, tree: tree}
 		r.Suites = append(r.Suites, s)
 	}
 	s.tests = append(s.tests, tests...)

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"maps"
@@ -13,31 +14,43 @@ import (
 // maxOutputLines bounds what the report shows of one failure.
 const maxOutputLines = 30
 
-func printReport(w io.Writer, releases []*release) {
-	for _, r := range releases {
-		for _, s := range r.Suites {
-			for _, n := range s.Flaky {
-				fmt.Fprintf(w, "\nFLAKY %s %s %s failed only the first time\n%s", r.Commit, s.Package, n.Test, excerpt(n.Text))
-			}
-			for _, n := range s.Problems {
-				fmt.Fprintf(w, "\nFAIL %s %s %s\n%s", r.Commit, s.Package, n.Test, excerpt(n.Text))
-			}
+// report prints results as they arrive, as text or as one JSON object per line.
+// The exit code has the verdict, so write errors are ignored.
+type report struct {
+	w    io.Writer
+	json bool
+}
+
+func (p report) suite(s *suite) {
+	if p.json {
+		_ = json.NewEncoder(p.w).Encode(s)
+		return
+	}
+	for _, n := range s.Flaky {
+		fmt.Fprintf(p.w, "FLAKY %s %s %s failed only the first time\n%s", s.Commit, s.Package, n.Test, excerpt(n.Text))
+	}
+	for _, n := range s.Problems {
+		fmt.Fprintf(p.w, "FAIL %s %s %s\n%s", s.Commit, s.Package, n.Test, excerpt(n.Text))
+	}
+}
+
+func (p report) release(r *release) {
+	counts := map[string]int{"left out: white-box": r.WhiteBox, "reworded messages": r.Reworded}
+	for _, s := range r.Suites {
+		for _, n := range s.Expected {
+			counts[n.Text]++
+		}
+		for _, n := range s.LeftOut {
+			counts["left out: "+n.Text]++
 		}
 	}
-	for _, r := range releases {
-		counts := map[string]int{"left out: white-box": r.WhiteBox, "reworded messages": r.Reworded}
-		for _, s := range r.Suites {
-			for _, n := range s.Expected {
-				counts[n.Text]++
-			}
-			for _, n := range s.LeftOut {
-				counts["left out: "+n.Text]++
-			}
-		}
-		fmt.Fprintf(w, "\n%s: %s\n", r.Commit, summary(r.Suites...))
-		for _, reason := range slices.Sorted(maps.Keys(counts)) {
-			fmt.Fprintf(w, "%6d  %s\n", counts[reason], reason)
-		}
+	if p.json {
+		_ = json.NewEncoder(p.w).Encode(map[string]any{"release": r.Commit, "ok": !r.failed(), "counts": counts})
+		return
+	}
+	fmt.Fprintf(p.w, "\n%s: %s\n", r.Commit, summary(r.Suites...))
+	for _, reason := range slices.Sorted(maps.Keys(counts)) {
+		fmt.Fprintf(p.w, "%6d  %s\n", counts[reason], reason)
 	}
 }
 
@@ -58,7 +71,7 @@ func summary(suites ...*suite) string {
 func excerpt(text string) string {
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
 	if len(lines) > maxOutputLines {
-		lines = append(lines[:maxOutputLines], "... (--json has all of it)")
+		lines = slices.Replace(lines, maxOutputLines/2, len(lines)-maxOutputLines/2, "... (--json has all of it)")
 	}
 	return "    " + strings.Join(lines, "\n    ") + "\n"
 }

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -22,9 +22,10 @@ type runner struct {
 	jobs        int
 	compileOnly bool
 	env         []string
+	report      report
 }
 
-// runAll runs the suites of all releases and logs its progress.
+// runAll runs the suites of all releases and reports their results.
 func (r runner) runAll(ctx context.Context, releases []*release) {
 	var suites []*suite
 	for _, release := range releases {
@@ -34,7 +35,8 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	// The largest start first, so that none runs alone at the end.
 	slices.SortStableFunc(suites, func(a, b *suite) int { return len(b.tests) - len(a.tests) })
 	log.Printf("checking %d packages, %d at a time", len(suites), r.jobs)
-	var done atomic.Int32
+	var printing sync.Mutex
+	done := 0
 	var group errgroup.Group
 	group.SetLimit(r.jobs)
 	for _, s := range suites {
@@ -44,13 +46,21 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 				s.Problems = append(s.Problems, note{Text: err.Error()})
 			}
 			s.Seconds = time.Since(start).Round(time.Second).Seconds()
-			if ctx.Err() == nil {
-				log.Printf("[%d/%d] %s %s: %s (%.0f s)", done.Add(1), len(suites), s.commit, s.Package, summary(s), s.Seconds)
+			printing.Lock()
+			defer printing.Unlock()
+			if done++; ctx.Err() == nil {
+				log.Printf("[%d/%d] %s %s: %s (%.0f s)", done, len(suites), s.Commit, s.Package, summary(s), s.Seconds)
+				r.report.suite(s)
 			}
 			return nil
 		})
 	}
 	_ = group.Wait() // the suites have the errors
+	if ctx.Err() == nil {
+		for _, release := range releases {
+			r.report.release(release)
+		}
+	}
 }
 
 func (r runner) run(ctx context.Context, s *suite) error {

@@ -9,6 +9,7 @@ import (
 
 // suite has the black-box tests of one package of one release, and their results.
 type suite struct {
+	Commit   string  `json:"release"`
 	Package  string  `json:"package"`
 	Seconds  float64 `json:"seconds"`
 	Passed   int     `json:"passed"`
@@ -17,10 +18,10 @@ type suite struct {
 	Flaky    []note  `json:"flaky,omitempty"`
 	Problems []note  `json:"problems,omitempty"`
 
-	commit, tree string
-	tests        []string
-	differences  []difference
-	omitted      bool // as a whole
+	tree        string
+	tests       []string
+	differences []difference
+	omitted     bool // as a whole
 }
 
 // note says something about a test or, if Test is empty, about its package.

@@ -26,6 +26,8 @@ const (
 	importPrefix    = `"github.com/qiao-tx/qiao/`
 )
 
+var relocate = strings.NewReplacer(importPrefix+internal, importPrefix+releaseInternal, "../"+internal, "../"+releaseInternal)
+
 //go:embed testdata/qiao.go
 var forwarder string
 
@@ -71,7 +73,9 @@ func combine(ctx context.Context, commit, tree string) (names []string, err erro
 			continue
 		}
 		content, err := io.ReadAll(files)
-		content = bytes.ReplaceAll(content, []byte(importPrefix+internal), []byte(importPrefix+releaseInternal))
+		if path.Ext(name) == ".go" {
+			content = []byte(relocate.Replace(string(content)))
+		}
 		if err := errors.Join(err, write(tree, name, content)); err != nil {
 			return nil, err
 		}

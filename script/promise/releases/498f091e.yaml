@@ -1,8 +1,26 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
+differences:
+  - package: datasource/at
+    tests: [TestScopesOfLocalTransactions, TestALocalTransactionBelongsToOneGlobalTransaction]
+    output: '(globallock_test.go:(164|170)|statements_test.go:30[68])\n'
+    corrects: a local transaction begun without a context was refused instead of joining at its first statement
+  - package: datasource/xa
+    tests: [TestOnOneDatabase/*/Mismatch]
+    output: 'branch_test.go:347\n'
+    corrects: a local transaction begun without a context was refused instead of joining at its first statement
+  - package: saga
+    tests: [TestAStoredDefinitionThatIsNotUTF8]
+    output: 'engine_test.go:102\n'
+    corrects: Define refused a state machine because of the encoding of a comment
+  - package: tm
+    tests: [TestOnceAskedOnlyTheCoordinatorKnows]
+    output: 'run_test.go:219\n'
+    corrects: SetRollbackOnly reported an effect after the commit had been requested
+
 left-out:
   - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
   - {package: samples/shop/play, tests: [TestGoAndJava*], reason: needs Java}
-  - {package: client/rocketmq, tests: [TestBesideJavaSeata], reason: needs Java}
+  - {package: client/rocketmq, tests: [TestBesideJavaSeata, TestMessagesOnARealBroker], reason: needs Java}
   - {package: client/pixiu, reason: Pixiu takes many minutes to compile}
 
 black-box:

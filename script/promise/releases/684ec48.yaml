@@ -4,6 +4,49 @@ differences:
     tests: [TestRegistrationsReachTheWire]
     output: '"qiao-request":"k", "qiao-wait":"0"'
     corrects: requests did not say how long they wait for locks, so deadlocks went undetected
+  - package: cmd/qiao
+    tests: [TestServerNamesWhatIsWrong/advertised_name_too_long]
+    output: 'actual  : -1'
+    corrects: the server refused to advertise a host name of 60 characters
+  - package: cmd/qiao
+    tests: [TestFrameProxyShowsATransaction]
+    output: 'BranchCommit id=1073741825'
+    corrects: the ids of the coordinator's requests collided with those of a client's
+  - package: datasource/at
+    tests:
+      - TestChangesThatNoImageShowsAreRefused
+      - TestPostgresHazardsAreRefused
+      - TestOutsideNothingIsParsed
+      - TestRefusedStatementsLeaveNothing
+      - TestChangesAsQueriesAndNamedArgumentsAreRefused
+      - TestPreparedStatements
+      - TestSchemas
+    output: '(hazard_test.go:3[89]|postgres_test.go:(222|293)|statements_test.go:(101|156|176|304))\n'
+    corrects: AT refused statements that it can roll back, such as cascading deletes and changes through views
+  - package: datasource/at
+    tests: [TestRecordsThatCannotBeUndone/column_is_gone, TestJavaBranchesOnPostgresAreUndone/type_float8*]
+    output: 'but got nil'
+    corrects: a rollback failed because of a dropped column that it had not changed, or an array that Java wrote
+  - package: datasource/at
+    tests: [TestPostgresGeneratedKeys, TestPostgresKeysOfEveryType/NUMERIC]
+    output: '"f:abc,~|\.123450,12345678901234567890\.12345"'
+    corrects: equal unique values, and equal numeric keys of different scale, did not conflict
+  - package: datasource/at
+    tests: [TestAnExplicitTransactionHoldsOn]
+    output: '\+ Wait:'
+    corrects: requests did not say how long they wait for locks, so deadlocks went undetected
+  - package: datasource/at
+    tests: [TestALocalTransactionBelongsToOneGlobalTransaction]
+    output: 'statements_test.go:31[57]\n'
+    corrects: a local transaction begun without a context was refused instead of joining at its first statement
+  - package: datasource/at
+    tests: [TestStatementsAreKept]
+    output: 'nothing was prepared again'
+    corrects: a wrapped connection had ExecContext and QueryContext although its driver lacked them
+  - package: datasource/xa
+    tests: [TestMismatch]
+    output: 'branch_test.go:306\n'
+    corrects: a local transaction begun without a context was refused instead of joining at its first statement
   - package: rm/tcc
     tests: [TestAServiceOfSeataGo]
     output: service_test.go:(68|82)\s+Error:\s+An error is expected
@@ -18,7 +61,7 @@ differences:
     corrects: a branch was registered although Allow refused its cancel URL, so it could never be rolled back
   - package: saga
     tests: [TestKilledAtEveryWriteOfCode]
-    output: '(?s)expected: .* FA".*actual  : .* UN"'
+    output: 'codekill_test.go:(199|200)\n'
     corrects: a step that a crash interrupted was not undone if its retry reported that it had done nothing
   - package: saga
     tests: [TestTheLogFails/the_write_was_not_made]
@@ -28,6 +71,10 @@ differences:
     tests: [TestOutcomes/Finished]
     output: is rolled back \(status Finished\)
     corrects: the first commit of a transaction that was rolled back and forgotten reported an unknown outcome
+  - package: tm
+    tests: [TestOnceAskedOnlyTheCoordinatorKnows]
+    output: 'run_test.go:155\n'
+    corrects: SetRollbackOnly reported an effect after the commit had been requested
 
 reworded:
   client:
@@ -37,6 +84,12 @@ reworded:
     bad coordinator address: bad address
     it goes by itself when its lease ends: its entry ends with its lease
     left out: ignoring an etcd entry
+  cmd/qiao:
+    objects make no frame: objects could not be encoded
+    answered nonsense: gave an invalid answer
+    neither TLS nor credentials: demand certificates of clients
+    no duration: neither a duration
+    does the database exist: no database server answers
   saga:
     the code comes to: the code has
     does not come to it: does not reach it

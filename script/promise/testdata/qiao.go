@@ -11,7 +11,10 @@ import (
 	"strings"
 	"syscall"
 
+	_ "github.com/go-sql-driver/mysql"
+	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/spf13/cobra"
+	_ "modernc.org/sqlite"
 )
 
 const (
@@ -27,7 +30,10 @@ type message string
 func (m message) Error() string { return string(m) }
 
 func (m message) Is(target error) bool {
-	return target == os.ErrNotExist && strings.Contains(string(m), syscall.ENOENT.Error())
+	if target == os.ErrNotExist {
+		target = syscall.ENOENT
+	}
+	return strings.Contains(string(m), target.Error())
 }
 
 const errUnhealthy = message("there are problems")
