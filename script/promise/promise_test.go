@@ -144,7 +144,7 @@ func inRepository(t *testing.T) {
 		"samples/s/s.go":   "package s",
 		"docs/packages.md": "\n## Supported packages\n`a`, `b`",
 
-		"internal/upgrade/testdata/releases/v1/offers.txt": "",
+		"test/upgrade/testdata/releases/v1/offers.txt": "",
 		"script/promise/releases/v1.yaml": `{left-out: [{package: a, tests: [TestSlow], reason: slow}],
   reworded: {a: {has come: arrived}},
   differences: [{package: a, tests: [Example], output: n is 2, corrects: N was 1}]}`,

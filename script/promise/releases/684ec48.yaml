@@ -90,6 +90,8 @@ reworded:
     neither TLS nor credentials: demand certificates of clients
     no duration: neither a duration
     does the database exist: no database server answers
+  datasource/xa:
+    only that can finish it: only that session can finish it
   saga:
     the code comes to: the code has
     does not come to it: does not reach it
