@@ -1,21 +1,18 @@
-// Package saga runs sagas: sequences of services, each with one that undoes it,
-// written in Seata's JSON language of state machines, or as a Go function (Code).
+// Package saga runs sagas: sequences of service calls, each with a compensation that undoes it.
 //
-// Job: start, go on with, compensate and recover instances; call their services;
-// write every step to the log before it is acted on; tell the coordinator.
-// Owner: the application opens one Engine and closes it.
-// It must not know: how a state machine decides (saga/machine), SQL
-// (saga/sagalog), the wire (client).
+// [Open] an [Engine] on a log from [github.com/qiao-tx/qiao/saga/sagalog]. Write a saga as a Go function, with [Code]
+// and [Step], or as a state machine in Seata's JSON language, for [Engine.Define]. When the engine has all its sagas
+// and services, call [Engine.Recover].
 //
-// A saga needs no coordinator. With one, the saga is a global transaction, as an
-// engine of Java makes it: its id is the XID, each state is a branch, and a
-// coordinator that hears of no end orders the saga forward or back.
+// A saga needs no coordinator. With one, it is a global transaction: its id is the XID, each step is a branch, and the
+// coordinator retries or rolls back a saga that does not end.
 //
-// # Promises
+// # Caveats
 //
-// A state's run is in the log before its service is called, and its result before
-// anything else happens. After a crash, also in the middle of a compensation, the
-// engine goes on as if there had been none, except that a service whose end is not
-// in the log is called again. Services must therefore be idempotent: FromContext
-// has the key that all calls of a run share.
+// A step is logged before its service is called, and its result before anything else happens. After a crash, even
+// during a compensation, the engine repeats the calls whose results are not in the log. Services must therefore be
+// idempotent: [FromContext] returns the key that all repetitions of a call share. A compensation may arrive before the
+// call that it undoes, or without it.
+//
+// Unfinished sagas outlive a deploy. Test new code against them with [Engine.Replay].
 package saga

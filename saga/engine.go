@@ -19,8 +19,8 @@ type Engine struct {
 	code   *code.Engine
 }
 
-// Open returns an Engine. With a Coordinator it makes itself known to it. Give the
-// engine its services and machines, then call Recover.
+// Open returns an Engine, and registers it with the Coordinator if there is one. Give the engine its services and
+// sagas, then call [Engine.Recover].
 func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	d, err := driver.New(ctx, cfg)
 	if err != nil {
@@ -28,7 +28,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	}
 	e := &Engine{driver: d, states: states.New(d), code: code.New(d)}
 	if store, ok := d.Store.(sagalog.Selective); ok {
-		store.AdoptOnly(e.able)
+		store.AdoptOnly(e.canRun)
 	}
 	if cfg.Coordinator != nil {
 		if err := cfg.Coordinator.RegisterResource(ctx, resource{e}); err != nil {
@@ -38,8 +38,8 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 	return e, nil
 }
 
-// able tells whether this process can run a definition.
-func (e *Engine) able(ctx context.Context, id string) bool {
+// canRun reports whether this process can run a definition.
+func (e *Engine) canRun(ctx context.Context, id string) bool {
 	d, err := e.driver.Definition(ctx, id)
 	switch {
 	case err != nil:
@@ -56,18 +56,16 @@ func (e *Engine) able(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// Close refuses new sagas and waits for those that run. When ctx ends first, they
-// are stopped where they are: an engine on the same log goes on with them. It does
-// not wait for sagas in code that wait for a time or a signal.
+// Close refuses new sagas and waits for those that run. When ctx ends first, they are stopped where they are: an engine
+// on the same log continues them. It does not wait for sagas in code that wait for a time or a signal.
 //
 // Close returns within a second of the end of ctx, even if a step ignores its context.
 // Unfinished sagas with no call in flight are released to other nodes, so close the
 // engine before its store.
 func (e *Engine) Close(ctx context.Context) error { return e.driver.Close(ctx) }
 
-// Define reads a state machine and keeps it in the store: instances refer to the
-// definition that they were started with. The error of a bad text is a
-// *statelang.Error that tells every mistake.
+// Define parses a state machine and stores it. A saga keeps the definition that it began with. An invalid text yields a
+// *statelang.Error that lists every mistake.
 func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, error) {
 	return e.states.Define(ctx, text)
 }
@@ -80,8 +78,8 @@ func (e *Engine) Func(service, method string, fn any) error {
 	return e.states.Func(service, method, fn)
 }
 
-// Service makes the exported methods of a value those of a service, under their
-// own names and with a small first letter, as Java writes them.
+// Service makes the exported methods of a value those of a service, under their own names and with a lower-case first
+// letter, as Java writes them.
 func (e *Engine) Service(name string, value any) error { return e.states.Service(name, value) }
 
 // Register gives the engine code that it can run. Several versions of one name may
@@ -96,10 +94,9 @@ func (e *Engine) Register(ctx context.Context, flows ...Registrable) error {
 	return nil
 }
 
-// Start runs a machine and returns how it ended: a saga whose services failed is
-// no error, its Status tells. An error means that the saga did not begin, that the
-// machine is at fault (ErrFault, with the Saga), or that its end is not known yet.
-// If ctx ends first, the saga goes on.
+// Start runs a state machine to its end. A failed service is not an error: check the Saga's Status. An error means that
+// the saga did not begin, that the machine has a mistake (ErrFault, with the Saga), or that its end is not known yet.
+// If ctx ends first, the saga continues.
 func (e *Engine) Start(ctx context.Context, name string, params map[string]any, o StartOptions) (*Saga, error) {
 	r, err := e.StartAsync(ctx, name, params, o)
 	if err != nil {
@@ -108,16 +105,15 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	return r.Wait(ctx)
 }
 
-// StartAsync begins a saga; its first row is in the log when it returns. After an
-// error that wraps sagalog.ErrUnanswered it may have begun, and goes on then: repeat
-// it only with a BusinessKey, which tells. After any other error it has not begun.
+// StartAsync starts a state machine, and returns when its first row is in the log. After an error that wraps
+// sagalog.ErrUnanswered the saga may have begun, and then continues: retry only with a BusinessKey. After any other
+// error it has not begun.
 func (e *Engine) StartAsync(ctx context.Context, name string, params map[string]any, o StartOptions) (*Run, error) {
 	return e.states.Start(ctx, name, params, o)
 }
 
-// Signal gives a signal to a saga in code, which Await waits for: now or later, in
-// this process or in another. When it returns the signal is in the log; it is
-// delivered once. The payload goes through encoding/json.
+// Signal sends a signal to a saga in code, in this process or another, for a present or later [Await]. When it returns,
+// the signal is in the log; it is delivered once. The payload is encoded as JSON.
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	return e.code.Signal(ctx, id, name, payload, o)
 }
@@ -156,8 +152,8 @@ func (e *Engine) Wait(ctx context.Context, id string) (*Saga, error) {
 	return s, err
 }
 
-// Forward goes on with a saga that has not succeeded: the state that failed runs
-// again. params replace variables. A saga that has succeeded is returned as it is.
+// Forward continues a saga that has not succeeded: the state that failed runs again. params replace variables. A saga
+// that has succeeded is returned as it is.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	_, d, err := e.driver.Load(ctx, id)
 	switch {
@@ -175,8 +171,8 @@ func noParameters(id string) error {
 	return fmt.Errorf("saga %s: a saga in code takes no parameters when it continues; send it a Signal", id)
 }
 
-// SkipAndForward goes on with a saga after the state that failed, as if that state
-// had not been there: it is marked SK in the log.
+// SkipAndForward continues a saga after the state that failed, as if that state had not been there: it is marked SK in
+// the log.
 func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	_, d, err := e.driver.Load(ctx, id)
 	if err != nil {
@@ -207,12 +203,12 @@ func (e *Engine) undo(ctx context.Context, id string, params map[string]any, may
 	return e.code.Compensate(ctx, id, may)
 }
 
-// Recover goes on with all sagas that this node was running when it stopped, and
-// with those of nodes that have died, in parallel. Call it when the engine has its
-// services and its code. It returns how many there were, when all have ended, or
-// when ctx ends; they go on then. For sagas in code, which may wait for days, it does
-// not wait. The error tells which could not be taken up. From then on the
-// engine looks for sagas of nodes that die.
+// Recover resumes, in parallel, the sagas that this node was running when it stopped and those of dead nodes. Call it
+// when the engine has all its services and code. From then on the engine also takes over from nodes that die.
+//
+// It returns the number of sagas when the state machines among them have ended, or when ctx ends; they continue then.
+// It does not wait for the end of sagas in code, which may take days. The error names the sagas that could not be
+// resumed.
 func (e *Engine) Recover(ctx context.Context) (int, error) {
 	return e.driver.Recover(ctx, func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error) {
 		if d.Type == sagalog.Code {

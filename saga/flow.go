@@ -15,9 +15,8 @@ import (
 // Flow is a saga that is written as a Go function. Make it with Code, and give it to
 // Engine.Register in each process that starts such sagas or may recover them.
 type Flow[In, Out any] struct {
-	// Timeout bounds a saga from its start, or from where it was taken up again:
-	// one that has not ended then is undone. It must be longer than what the saga
-	// waits for. Zero means Config.Timeout. Set it before Register.
+	// Timeout bounds a saga from its start, or from where it was resumed: one that has not ended then is undone. It
+	// must be longer than what the saga waits for. Zero means Config.Timeout. Set it before Register.
 	Timeout       time.Duration
 	name, version string
 	fn            func(c *Context, in In) (Out, error)
@@ -29,8 +28,8 @@ type Flow[In, Out any] struct {
 // into steps. Whatever crashes, the function is run again from its start and gets
 // what the log has, until it comes to what was not done yet.
 //
-// A saga goes on with the version that it began with. In and Out, and what steps
-// return, go through JSON, in which whole numbers keep every digit.
+// A saga keeps the version that it began with. In and Out, and what steps return, go through JSON, in which whole
+// numbers keep every digit.
 func Code[In, Out any](name, version string, fn func(c *Context, in In) (Out, error)) *Flow[In, Out] {
 	return &Flow[In, Out]{name: name, version: version, fn: fn}
 }
@@ -49,9 +48,8 @@ func (f *Flow[In, Out]) program() *code.Program {
 	return &code.Program{Name: f.name, Version: f.version, Timeout: f.Timeout, Input: reflect.TypeFor[In](), Run: run}
 }
 
-// Step calls do, at least once, and returns its result when that is in the log. If
-// the saga fails later, or is ordered to be undone, undo is called with the result:
-// the last step first. undo may be nil.
+// Step calls do, at least once, and returns its result when that is in the log. If the saga fails later, or is rolled
+// back, undo is called with the result: the last step first. undo may be nil.
 //
 // After an error the step is in doubt: the function gets the error as a *StepError,
 // and undo is called with the zero value, and must succeed if nothing was done. Wrap
@@ -71,21 +69,19 @@ func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	return code.Await[T](c, name, timeout)
 }
 
-// Call runs a saga in the saga and returns its result. Its error is a *StepError; it
-// was undone then. If the outer saga fails later, the inner one is undone.
+// Call runs f as a nested saga and returns its result. If it fails it is undone, and the error is a *StepError. It is
+// also undone if the outer saga fails later.
 func (f *Flow[In, Out]) Call(c *Context, in In) (Out, error) {
 	return code.Call[Out](c, f.name+"@"+f.version, in)
 }
 
-// NotDone says of the error of a step that it has certainly done nothing, so it is
-// not undone. After any other error the step is in doubt. So is one that repeats a call
-// which a crash has interrupted: that may have done its work.
+// NotDone wraps the error of a step that has certainly done nothing, and so needs no undo. After any other error the
+// step is in doubt. So is a step that repeats a call interrupted by a crash, as that call may have done its work.
 func NotDone(err error) error { return code.NotDone(err) }
 
-// Halt makes the error of a function end the saga in doubt (UN): nothing is undone.
-// Engine.Forward, which a coordinator orders from time to time, runs the step again
-// whose failure came last, and goes on. If the function has done another step because of
-// that failure, the saga can only be undone.
+// Halt wraps the error of a saga's function so that the saga ends in doubt (UN), and nothing is undone.
+// [Engine.Forward], which a coordinator calls from time to time, retries the step that failed last and continues. If
+// the function has run another step because of that failure, the saga can only be undone.
 func Halt(err error) error { return code.Halt(err) }
 
 // Started is a saga under way, or one that has ended.
@@ -96,8 +92,8 @@ type Started[Out any] struct {
 	engine *Engine
 }
 
-// Wait returns the result of a saga once it has ended: an error that is a
-// *FailedError if it has failed. If ctx ends first, the saga goes on.
+// Wait returns the result of a saga once it has ended: an error that is a *FailedError if it has failed. If ctx ends
+// first, the saga continues.
 func (s *Started[Out]) Wait(ctx context.Context) (Out, error) {
 	saga, err := s.run.Wait(ctx)
 	return result[Out](s.engine, saga, err)
@@ -115,8 +111,7 @@ func result[Out any](e *Engine, s *Saga, err error) (Out, error) {
 	return out, err
 }
 
-// Start begins a saga; it is in the log when Start returns. It may be repeated
-// after an error if a BusinessKey tells whether it had begun after all.
+// Start starts a saga, and returns when it is in the log. With a BusinessKey it is safe to retry after an error.
 func (f *Flow[In, Out]) Start(ctx context.Context, e *Engine, in In, o StartOptions) (*Started[Out], error) {
 	text, err := code.JSON(in)
 	if err != nil {
@@ -146,7 +141,7 @@ func (f *Flow[In, Out]) Result(ctx context.Context, e *Engine, id string) (Out, 
 	return result[Out](e, saga, err)
 }
 
-// FailedError is how a saga in code ended that has not succeeded, or was undone.
+// FailedError is the error of a saga in code that has failed, halted or been undone.
 type FailedError struct{ Saga *Saga }
 
 func (e *FailedError) Error() string {

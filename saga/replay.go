@@ -36,7 +36,7 @@ func (e *Engine) Replay(ctx context.Context, ids ...string) (checked int, err er
 		case ctx.Err() != nil:
 			return checked, errors.Join(append(failures, context.Cause(ctx))...)
 		case err != nil:
-		case all && (d.Tenant != e.driver.Tenant || app != "" && !strings.HasPrefix(app, d.App) && !e.able(ctx, d.ID)):
+		case all && (d.Tenant != e.driver.Tenant || app != "" && !strings.HasPrefix(app, d.App) && !e.canRun(ctx, d.ID)):
 			continue // the column may have cut the application's name
 		case d.Type == sagalog.Code:
 			err = e.code.Check(ctx, log, d)

@@ -1,8 +1,5 @@
-// Package build tells which build of Qiao is running.
-//
-// Job: read what the Go tool wrote into the program, and name the formats of stored data.
-// Owner: qiao version, and every place that shows a version.
-// It must not know: what it is shown in.
+// Package build describes the running program: its version and commit, and the formats of stored data that it reads and
+// writes.
 package build
 
 import (
@@ -30,7 +27,7 @@ type Info struct {
 	// Commit is the revision of the source; it is empty where the Go tool did not know it, as
 	// for a released version that go install fetched.
 	Commit string `json:"commit,omitempty"`
-	// Modified tells that the source differed from that commit.
+	// Modified reports that the source differed from that commit.
 	Modified bool   `json:"modified,omitempty"`
 	Go       string `json:"go"`
 	Platform string `json:"platform"`
@@ -77,11 +74,10 @@ func describe(from *debug.BuildInfo) Info {
 
 var release = regexp.MustCompile(`^v\d+\.\d+\.\d+(-[0-9A-Za-z.-]+)?$`)
 
-// Fetched tells whether the Go tool got the source as a module of this version, as go install does.
+// Fetched reports whether the Go tool got the source as a module of this version, as go install does.
 func (i Info) Fetched() bool { return i.fetched }
 
-// Requirable tells whether a Go module can require this version: it was released, or the Go
-// tool fetched it.
+// Requirable reports whether a Go module can require this version: it was released, or the Go tool fetched it.
 func (i Info) Requirable() bool {
 	return i.fetched || release.MatchString(i.Version) && !pseudoVersion.MatchString(i.Version)
 }

@@ -144,7 +144,7 @@ func TestWhatIsWrongWithFilesIsSaid(t *testing.T) {
 		_, err := Open(files, nowhere)
 		assert.ErrorContains(t, err, what)
 	}
-	assert.ErrorContains(t, withRight(&fs.PathError{Op: "open", Path: "server.key", Err: fs.ErrPermission}), "give the user that runs this program")
+	assert.ErrorContains(t, explainPermission(&fs.PathError{Op: "open", Path: "server.key", Err: fs.ErrPermission}), "give the user that runs this program")
 }
 
 func TestRemediesOfHandshakes(t *testing.T) {

@@ -1,7 +1,3 @@
-// Package certs has the certificates of servers and clients.
-//
-// Job: read certificates from PEM files, again whenever the files change, and make a test
-// authority with certificates.
-// Owner: server/daemon for the server's port and its connections to other nodes; qiao cert.
-// It must not know: what is said over a connection.
+// Package certs loads TLS certificates from PEM files and reloads them when the files change. It also explains failed
+// handshakes, and has a small certificate authority.
 package certs

@@ -118,7 +118,7 @@ func ExplainClient(err error) error {
 func invalidCertificate(whose string, err error, invalid x509.CertificateInvalidError) error {
 	switch {
 	case invalid.Reason == x509.Expired && invalid.Cert != nil:
-		if found, remedy := outside(invalid.Cert, time.Now()); found != "" {
+		if found, remedy := validityProblem(invalid.Cert, time.Now()); found != "" {
 			return &Error{whose + " " + found, remedy, err}
 		}
 	case invalid.Reason == x509.IncompatibleUsage:
@@ -127,8 +127,8 @@ func invalidCertificate(whose string, err error, invalid x509.CertificateInvalid
 	return err
 }
 
-// outside says why a certificate is not valid at a time, and what to do. Both are empty if it is.
-func outside(c *x509.Certificate, now time.Time) (found, remedy string) {
+// validityProblem says why a certificate is not valid at a time, and what to do. Both are empty if it is.
+func validityProblem(c *x509.Certificate, now time.Time) (found, remedy string) {
 	switch {
 	case now.Before(c.NotBefore):
 		return "is not valid before " + c.NotBefore.UTC().Format(time.RFC3339), "correct the clock of this machine, or issue another certificate"
@@ -138,8 +138,8 @@ func outside(c *x509.Certificate, now time.Time) (found, remedy string) {
 	return "", ""
 }
 
-// isAlert tells whether the other end closed the connection with an alert whose name has the
-// words. Package tls has no type for alerts outside of QUIC.
+// isAlert reports whether the other end closed the connection with an alert whose name has the words. Package tls has
+// no type for alerts outside of QUIC.
 func isAlert(err error, words string) bool {
 	var remote *net.OpError
 	return errors.As(err, &remote) && remote.Op == "remote error" && strings.Contains(remote.Err.Error(), words)

@@ -101,10 +101,10 @@ func TestTheEndOfACertificateIsAnnounced(t *testing.T) {
 	require.Equal(t, 1, bytes.Count(log.Bytes(), []byte("expires soon")))
 
 	leaf := a.pair(t, "server")[0].Leaf
-	early, _ := outside(leaf, leaf.NotBefore.Add(-time.Second))
+	early, _ := validityProblem(leaf, leaf.NotBefore.Add(-time.Second))
 	require.Contains(t, early, "is not valid before")
-	late, _ := outside(leaf, leaf.NotAfter.Add(time.Second))
+	late, _ := validityProblem(leaf, leaf.NotAfter.Add(time.Second))
 	require.Contains(t, late, "expired at")
-	meanwhile, _ := outside(leaf, time.Now())
+	meanwhile, _ := validityProblem(leaf, time.Now())
 	require.Empty(t, meanwhile)
 }

@@ -23,7 +23,7 @@ type Files struct{ Cert, Key, CA string }
 type Source struct {
 	files  Files
 	logger *slog.Logger
-	// sessions spare a connection that comes back most of the handshake.
+	// sessions is the cache for TLS session resumption.
 	sessions tls.ClientSessionCache
 
 	mu      sync.Mutex
@@ -47,8 +47,8 @@ type stamp struct {
 	size     int64
 }
 
-// checkEvery bounds how often the files are looked at.
-const checkEvery = time.Second
+// reloadInterval bounds how often the files are looked at.
+const reloadInterval = time.Second
 
 // Open reads the files.
 func Open(files Files, logger *slog.Logger) (*Source, error) {
@@ -78,9 +78,9 @@ func (f Files) read() (c content, err error) {
 	if f.Cert != "" {
 		pair, err := tls.LoadX509KeyPair(f.Cert, f.Key)
 		if err != nil {
-			return c, fmt.Errorf("the certificate %s with the key %s: %w", f.Cert, f.Key, withRight(err))
+			return c, fmt.Errorf("the certificate %s with the key %s: %w", f.Cert, f.Key, explainPermission(err))
 		}
-		if found, remedy := outside(pair.Leaf, time.Now()); found != "" {
+		if found, remedy := validityProblem(pair.Leaf, time.Now()); found != "" {
 			return c, fmt.Errorf("the certificate %s %s; %s", f.Cert, found, remedy)
 		}
 		c.certificate = &pair
@@ -88,7 +88,7 @@ func (f Files) read() (c content, err error) {
 	if f.CA != "" {
 		text, err := os.ReadFile(f.CA)
 		if err != nil {
-			return c, fmt.Errorf("the certificates of the authorities: %w", withRight(err))
+			return c, fmt.Errorf("the certificates of the authorities: %w", explainPermission(err))
 		}
 		c.authorities = x509.NewCertPool()
 		if !c.authorities.AppendCertsFromPEM(text) {
@@ -98,8 +98,8 @@ func (f Files) read() (c content, err error) {
 	return c, nil
 }
 
-// withRight says what to do about a file that this program may not read.
-func withRight(err error) error {
+// explainPermission says what to do about a file that this program may not read.
+func explainPermission(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w: give the user that runs this program the right to read it", err)
 	}
@@ -110,12 +110,12 @@ func withRight(err error) error {
 func (s *Source) current() content {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if time.Since(s.checked) < checkEvery {
+	if time.Since(s.checked) < reloadInterval {
 		return s.now
 	}
 	s.checked = time.Now()
 	if s.files.stamps() == s.now.stamps {
-		s.warnOfEnd()
+		s.warnOfExpiry()
 		return s.now
 	}
 	next, err := s.files.read()
@@ -130,17 +130,17 @@ func (s *Source) current() content {
 	return s.now
 }
 
-// warnOfEnd logs once that a tenth of the certificate's time is left, and once that it has expired.
-func (s *Source) warnOfEnd() {
-	ends := s.now.ends(time.Now())
+// warnOfExpiry logs once that a tenth of the certificate's time is left, and once that it has expired.
+func (s *Source) warnOfExpiry() {
+	ends := s.now.expiryWarning(time.Now())
 	if ends != "" && ends != s.ends {
 		s.logger.Warn(ends, "certificate", s.files.Cert, "expires", s.now.certificate.Leaf.NotAfter.UTC())
 	}
 	s.ends = ends
 }
 
-// ends says that a certificate has expired at a time, or that a tenth of its time is left; empty if neither.
-func (c *content) ends(now time.Time) string {
+// expiryWarning says that a certificate has expired at a time, or that a tenth of its time is left; empty if neither.
+func (c *content) expiryWarning(now time.Time) string {
 	if c.certificate == nil {
 		return ""
 	}
@@ -158,7 +158,7 @@ func (c *content) ends(now time.Time) string {
 // while there is time.
 func (s *Source) Ends() (text string, at time.Time) {
 	now := s.current()
-	if text = now.ends(time.Now()); text != "" {
+	if text = now.expiryWarning(time.Now()); text != "" {
 		at = now.certificate.Leaf.NotAfter.UTC()
 	}
 	return text, at
@@ -229,7 +229,7 @@ func (s *Source) Dial(ctx context.Context, network, address string) (net.Conn, e
 	return Dial(ctx, new(net.Dialer), s.Client(host), network, address)
 }
 
-// DialOther connects to a server of another make. The errors are as they come: see Other.
+// DialOther connects to a third-party server. The errors are as they come: see Other.
 func (s *Source) DialOther(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

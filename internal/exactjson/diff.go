@@ -90,7 +90,7 @@ func (d *differ) walk(given, again any, t reflect.Type, at Member, custom bool) 
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
-	inside := custom || writesItself(t)
+	inside := custom || hasCustomJSON(t)
 	switch given := given.(type) {
 	case map[string]any:
 		if again, ok := again.(map[string]any); ok && t.Kind() == reflect.Map {

@@ -8,8 +8,7 @@ import (
 	"time"
 )
 
-// fitter gives values the form that types want. It holds the fields of structs, by
-// their names in small letters.
+// fitter gives values the form that types want. It holds the fields of structs, by their names in lower case.
 type fitter map[reflect.Type]map[string]reflect.StructField
 
 // fit returns a value of JSON in the form that encoding/json takes for a type, as far
@@ -23,8 +22,8 @@ func (f fitter) fit(v any, t reflect.Type) any {
 		return v
 	case t == reflect.TypeFor[time.Time]():
 		return fitTime(v)
-	case has(t, unmarshaler, textUnmarshaler):
-		return f.fitOwn(v, t)
+	case implementsAny(t, unmarshaler, textUnmarshaler):
+		return f.fitUnmarshaler(v, t)
 	}
 	switch v := v.(type) {
 	case string:
@@ -114,9 +113,9 @@ func (f fitter) fields(t reflect.Type) map[string]reflect.StructField {
 	return fields
 }
 
-// fitOwn leaves the form to a type that reads itself, and gives it the JSON in a text
-// if it does not take the text.
-func (f fitter) fitOwn(v any, t reflect.Type) any {
+// fitUnmarshaler leaves the form to a type that reads itself, and gives it the JSON in a text if it does not accept the
+// text.
+func (f fitter) fitUnmarshaler(v any, t reflect.Type) any {
 	text, ok := v.(string)
 	if !ok {
 		return v

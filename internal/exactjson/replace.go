@@ -8,8 +8,7 @@ import (
 	"slices"
 )
 
-// replacer puts another value in the place of each simple one that stands in an any,
-// and leaves alone what others may hold, too.
+// replacer replaces the scalars that are held in an any, without changing values that may be shared.
 type replacer struct {
 	// own returns what takes the place of a number, and whether that is another.
 	own func(any) (any, bool)
@@ -87,7 +86,7 @@ func (r *replacer) replaceAny(v reflect.Value, depth int) {
 	}
 }
 
-// tree works on a value in an any. It tells whether the result is another one.
+// tree works on a value in an any. It reports whether the result is another one.
 func (r *replacer) tree(v any, depth int) (any, bool) {
 	if r.stops(depth) {
 		return v, false
@@ -132,7 +131,7 @@ func (r *replacer) tree(v any, depth int) (any, bool) {
 // typed works on a value of a type that is not JSON's own.
 func (r *replacer) typed(v any, depth int) (any, bool) {
 	t := reflect.TypeOf(v)
-	if k := t.Kind(); (k == reflect.Float32 || k == reflect.Float64) && !writesItself(t) {
+	if k := t.Kind(); (k == reflect.Float32 || k == reflect.Float64) && !hasCustomJSON(t) {
 		return r.own(v)
 	}
 	if !r.holdsAny(t) {
@@ -151,8 +150,8 @@ var (
 	textUnmarshaler = reflect.TypeFor[encoding.TextUnmarshaler]()
 )
 
-// has tells whether a type or a pointer to it has the methods of one of interfaces.
-func has(t reflect.Type, interfaces ...reflect.Type) bool {
+// implementsAny reports whether a type or a pointer to it has the methods of one of interfaces.
+func implementsAny(t reflect.Type, interfaces ...reflect.Type) bool {
 	for _, i := range interfaces {
 		if t.Implements(i) || reflect.PointerTo(t).Implements(i) {
 			return true
@@ -161,12 +160,11 @@ func has(t reflect.Type, interfaces ...reflect.Type) bool {
 	return false
 }
 
-func writesItself(t reflect.Type) bool {
-	return has(t, marshaler, unmarshaler, textMarshaler, textUnmarshaler)
+func hasCustomJSON(t reflect.Type) bool {
+	return implementsAny(t, marshaler, unmarshaler, textMarshaler, textUnmarshaler)
 }
 
-// holdsAny tells whether values of a type may have an any in them that encoding/json
-// itself writes and reads.
+// holdsAny reports whether values of a type may have an any in them that encoding/json itself writes and reads.
 func (r *replacer) holdsAny(t reflect.Type) bool {
 	known, ok := r.dynamic[t]
 	if !ok {
@@ -184,7 +182,7 @@ func findAny(t reflect.Type, seen map[reflect.Type]bool) bool {
 	default:
 		return false
 	}
-	if seen[t] || writesItself(t) {
+	if seen[t] || hasCustomJSON(t) {
 		return false
 	}
 	seen[t] = true

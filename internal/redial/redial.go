@@ -1,8 +1,5 @@
-// Package redial keeps HTTP calls from a connection whose other end is gone without a word.
-//
-// Job: a transport that leaves a connection on which a call got no answer in time.
-// Owner: what calls services over HTTP/2 by a client of its own.
-// It must not know: whom it calls, and what for.
+// Package redial has an HTTP transport that abandons its connections after a time-out, as their peer may have died
+// silently.
 package redial
 
 import (
@@ -13,9 +10,10 @@ import (
 	"time"
 )
 
-// Transport is an http.Transport whose connections are not used for further calls once one has waited for an answer in vain. Over
-// HTTP/1 net/http closes such a connection. Over HTTP/2 it goes on with it until TCP gives up, about a quarter of an hour after a
-// machine has died, and all calls of its service would fail meanwhile. (Pings would find out, too, but gRPC's servers punish them.)
+// Transport is an http.Transport whose connections are not used for further calls once one has waited for an answer in
+// vain. Over HTTP/1 net/http closes such a connection. Over HTTP/2 it continues it until TCP gives up, about a quarter
+// of an hour after a machine has died, and all calls of its service would fail meanwhile. (Pings would find out, too,
+// but gRPC's servers punish them.)
 type Transport struct {
 	current atomic.Pointer[http.Transport]
 }

@@ -1,9 +1,5 @@
-// Package textfile reads text as people's editors and shells save it.
-//
-// Job: UTF-8 out of a file with a byte-order mark or in UTF-16, or an error that names
-// the encoding.
-// Owner: whoever reads a file that a person has written.
-// It must not know: what the file is for.
+// Package textfile decodes hand-written files to UTF-8. It accepts byte-order marks and UTF-16, and names any other
+// encoding in its error.
 package textfile
 
 import (
@@ -20,7 +16,7 @@ import (
 // code page, such as GBK, has no mark, and the same bytes mean something in others:
 // Decode refuses it, with the line and the encoding that it may have.
 func Decode(data []byte) ([]byte, error) {
-	name, e := marked(data)
+	name, e := detectEncoding(data)
 	if e != nil {
 		text, err := e.NewDecoder().Bytes(data)
 		if err != nil {
@@ -45,8 +41,8 @@ func Decode(data []byte) ([]byte, error) {
 
 func line(text []byte, at int) int { return bytes.Count(text[:at], []byte{'\n'}) + 1 }
 
-// marked returns the encoding that a mark tells, or the zeros of characters of ASCII.
-func marked(data []byte) (name string, e encoding.Encoding) {
+// detectEncoding recognises an encoding by its byte-order mark, or by the zero bytes of ASCII characters.
+func detectEncoding(data []byte) (name string, e encoding.Encoding) {
 	starts := func(mark string) bool { return bytes.HasPrefix(data, []byte(mark)) }
 	zeros := func(pattern string) bool { // 0 stands for a zero byte, x for another
 		if len(data) < len(pattern) {

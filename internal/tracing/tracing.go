@@ -1,9 +1,5 @@
-// Package tracing makes spans of OpenTelemetry for what the SDK does.
-//
-// Job: name spans and their attributes in one place, and find the trace again when the coordinator orders phase two.
-// Owner: tm and client.
-// It must not know: where spans go. The program decides that with its global TracerProvider; without one nothing is
-// recorded.
+// Package tracing creates the SDK's OpenTelemetry spans, and links a phase-two request to the trace of its branch. It
+// uses the global TracerProvider; without one nothing is recorded.
 package tracing
 
 import (
@@ -50,7 +46,7 @@ func End(span trace.Span, err error) {
 // maxBranches bounds what Branches remembers.
 const maxBranches = 10_000
 
-// Branches remembers in which traces branches were registered. Most orders of phase two come to the process that has
+// Branches remembers in which traces branches were registered. Most phase-two requests come to the process that has
 // registered the branch, soon after; the spans of others begin traces of their own.
 type Branches struct {
 	mu     sync.Mutex
@@ -76,7 +72,7 @@ func (b *Branches) Registered(ctx context.Context, branch int64) {
 	b.spans[branch] = span
 }
 
-// Order begins the span of an order of phase two, in the branch's trace if that is known.
+// Order begins the span of a phase-two request, in the branch's trace if that is known.
 func (b *Branches) Order(ctx context.Context, name, x string, branch int64, resource string) (context.Context, trace.Span) {
 	b.mu.Lock()
 	span, known := b.spans[branch]

@@ -8,10 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/history"
 )
 
-// ErrNoSignal: Await has waited as long as it should.
+// ErrNoSignal: Await has timed out.
 var ErrNoSignal = errors.New("no signal has arrived")
 
-// ChangedError tells where the code of a saga and its log differ.
+// ChangedError says where the code of a saga and its log differ.
 type ChangedError struct {
 	Saga, Flow, Version string
 	// Logged is what the log has, Found what the code comes to.

@@ -13,9 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Context is what the function of a saga acts through. It may be used by that
-// function only, not in steps and goroutines; a branch of a Group has its own.
-type Context struct{ s *strand }
+// Context is the first argument of a saga's function. Only that function may use it, not its steps or goroutines; each
+// branch of a Group has its own.
+type Context struct{ s *coroutine }
 
 // ID is the saga's id, its XID under a coordinator.
 func (c *Context) ID() string { return c.s.run.inst.ID }
@@ -23,15 +23,15 @@ func (c *Context) ID() string { return c.s.run.inst.ID }
 // Now is the time of the last thing that happened in the saga, such as the end of a
 // step. A replay gives the same.
 func (c *Context) Now() time.Time {
-	c.s.use()
+	c.s.checkCurrent()
 	return c.s.run.now
 }
 
 // command is something that a function waits for.
 type command struct {
 	place history.Place
-	// waiting is the strand that gave it; for a version, all that have asked.
-	waiting []*strand
+	// waiting is the coroutine that issued it; for a version, all that have asked.
+	waiting []*coroutine
 	row     *machine.Row
 	// input goes into the row.
 	input any
@@ -39,42 +39,42 @@ type command struct {
 	result reflect.Type
 	// suspect: its signal is the reason for run.suspect, and has to be in later runs, too.
 	suspect bool
-	// do makes the call of a step or of a saga in the saga.
-	do func(ctx context.Context) ended
+	// do makes the call of a step or of a nested saga.
+	do func(ctx context.Context) completion
 	// undo takes the call back, or is nil.
 	undo func(ctx context.Context) error
 	// due is when a timer or a wait ends; signal is what a wait is for.
 	due    time.Time
 	signal string
-	// value is at once the result of what needs no waiting.
+	// value is the immediate result of a command that does not wait.
 	value    string
 	launched bool
 	// repeats: the call had begun before this run, and may have done its work then.
 	repeats bool
 }
 
-// ended is how a command ended.
-type ended struct {
+// completion is the outcome of a command.
+type completion struct {
 	command *command
 	value   string
 	failure *machine.Failure
 	status  machine.Status
 	// signal is the row of the one that was delivered.
 	signal *machine.Row
-	// fatal is an error that is none of the saga: the run stops where it is.
+	// fatal is an error of the engine, not of the step: the run stops where it is.
 	fatal error
 }
 
 // do waits for a command and returns its row.
 func (c *Context) do(cmd *command) *machine.Row {
-	cmd.waiting = []*strand{c.s}
-	c.s.run.fresh = append(c.s.run.fresh, cmd)
+	cmd.waiting = []*coroutine{c.s}
+	c.s.run.issued = append(c.s.run.issued, cmd)
 	c.s.park()
 	return cmd.row
 }
 
 func (c *Context) place(kind history.Kind, name string) history.Place {
-	c.s.use()
+	c.s.checkCurrent()
 	if name == "" || len(name) > 100 {
 		panic(fmt.Sprintf("saga: the name %q: want 1 to 100 bytes", name))
 	}
@@ -93,9 +93,8 @@ func value[T any](c *Context, r *machine.Row) (T, error) {
 	return v, nil
 }
 
-// StepError is the error of a step, or of a saga in the saga, as the log has it:
-// the same when it happens and in a replay. So it does not wrap the error that the
-// step returned; errors.Is knows the values of Config.ErrorNames.
+// StepError is the error of a step, or of a nested saga, as the log has it: the same when it happens and in a replay.
+// So it does not wrap the error that the step returned; errors.Is knows the values of Config.ErrorNames.
 type StepError struct {
 	// Name is the step's.
 	Name    string
@@ -148,7 +147,7 @@ func Halt(err error) error {
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T]()}
 	run := c.s.run
-	cmd.do = func(ctx context.Context) ended {
+	cmd.do = func(ctx context.Context) completion {
 		if undo != nil {
 			ctx = run.Compensated(ctx)
 		}
@@ -161,10 +160,10 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 			return err
 		})
 		if err == nil {
-			return ended{value: text, status: machine.Succeeded}
+			return completion{value: text, status: machine.Succeeded}
 		}
 		f := run.FailureOf(err)
-		end := ended{failure: f, status: machine.Unknown}
+		end := completion{failure: f, status: machine.Unknown}
 		if !cmd.repeats && (errors.As(err, new(notDone)) || driver.SaysNotSent(err)) {
 			end.status = machine.Failed
 		}
@@ -214,7 +213,7 @@ func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
 	return value[T](c, r)
 }
 
-// Call runs the saga of a key in the saga and returns its result.
+// Call runs the saga of a key as a nested one and returns its result.
 func Call[Out any](c *Context, key string, in any) (Out, error) {
 	cmd := &command{place: c.place(history.Child, key), result: reflect.TypeFor[Out]()}
 	text, err := JSON(in)
@@ -224,7 +223,7 @@ func Call[Out any](c *Context, key string, in any) (Out, error) {
 	}
 	run := c.s.run
 	cmd.input = map[string]any{codeIn: text}
-	cmd.do = func(ctx context.Context) ended { return run.runInner(ctx, cmd, key, text) }
+	cmd.do = func(ctx context.Context) completion { return run.runInner(ctx, cmd, key, text) }
 	cmd.undo = func(ctx context.Context) error { return run.undoInner(ctx, cmd, key) }
 	return value[Out](c, c.do(cmd))
 }
@@ -238,8 +237,7 @@ func JSON(v any) (string, error) {
 	return string(text), nil
 }
 
-// Version tells which version of a change a saga goes with, so that code can change
-// while its sagas run:
+// Version returns which version of a change a saga goes with, so that code can change while its sagas run:
 //
 //	if c.Version("gift", 0, 1) >= 1 {
 //		… // what is new
@@ -250,7 +248,7 @@ func JSON(v any) (string, error) {
 // that the code still can do: a saga that goes with an older one is refused with
 // ErrChanged.
 func (c *Context) Version(change string, oldest, newest int) int {
-	c.s.use()
+	c.s.checkCurrent()
 	if change == "" || len(change) > 100 || oldest < 0 || oldest > newest {
 		panic(fmt.Sprintf("saga: Version(%q, %d, %d): want a name of 1 to 100 bytes and 0 ≤ oldest ≤ newest", change, oldest, newest))
 	}
@@ -267,7 +265,7 @@ func (c *Context) Version(change string, oldest, newest int) int {
 	}
 	r.versions[change] = n
 	if n < oldest || n > newest {
-		if r.undoing && !r.h.Has(path) { // the order to undo came before this, or the function will not reach all that the log has
+		if r.undoing && !r.h.Has(path) { // the request to undo came before this, or the function will not reach all that the log has
 			c.s.park()
 		}
 		r.refuse(history.Place{Path: path, Kind: history.Version, Name: fmt.Sprintf("%d of %q", n, change)},

@@ -1,7 +1,3 @@
-// Package code runs sagas that are Go functions.
-//
-// Job: run the function as strands that take turns, compare what it does with
-// saga/history, make its calls, undo it; signals.
-// Owner: saga has one Engine, and puts types around the JSON that goes in and out here.
-// It must not know: SQL, the wire, state machines.
+// Package code runs sagas that are Go functions. It runs a function as coroutines, replays it against its log, makes
+// its calls, delivers its signals and undoes it. Applications use package saga.
 package code

@@ -130,7 +130,7 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 	return row, nil
 }
 
-// fatal is an error that is none of the saga.
+// fatal wraps an error of the engine, not of the undo: the run stops where it is.
 type fatal struct{ error }
 
 func (e fatal) Unwrap() error { return e.error }
@@ -167,13 +167,13 @@ func (r *run) finish(ctx context.Context) error {
 	return r.write(ctx, &machine.Batch{Finish: i})
 }
 
-// runInner runs the saga in a saga, or goes on with it.
-func (r *run) runInner(ctx context.Context, cmd *command, key, in string) ended {
-	inner, err := r.begunInner(ctx, cmd, key)
+// runInner runs a nested saga, or continues it.
+func (r *run) runInner(ctx context.Context, cmd *command, key, in string) completion {
+	inner, err := r.loadInner(ctx, cmd, key)
 	if err == nil && inner == nil {
 		p := r.e.program(key)
 		if p == nil {
-			return ended{status: machine.Failed, failure: r.FailureOf(fmt.Errorf("%s: %w; give it to Engine.Register", key, driver.ErrNotRegistered))}
+			return completion{status: machine.Failed, failure: r.FailureOf(fmt.Errorf("%s: %w; give it to Engine.Register", key, driver.ErrNotRegistered))}
 		}
 		inst := r.e.newInstance(p, sagalog.NewID(time.Now()), in)
 		inst.ParentID = driver.ChildOf(cmd.row)
@@ -182,17 +182,17 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) ended 
 			inner.first = true
 			err = inner.run(ctx)
 		} else if errors.Is(err, sagalog.ErrValue) { // it has not begun
-			return ended{status: machine.Failed, failure: r.FailureOf(err)}
+			return completion{status: machine.Failed, failure: r.FailureOf(err)}
 		}
 	} else if err == nil {
-		inner, err = r.goOnInner(ctx, inner)
+		inner, err = r.resumeInner(ctx, inner)
 	}
 	if err != nil {
-		return ended{fatal: err}
+		return completion{fatal: err}
 	}
 	i := inner.inst
 	text, _ := i.EndParams[codeOut].(string)
-	end := ended{value: text, status: machine.Succeeded, failure: i.Failure}
+	end := completion{value: text, status: machine.Succeeded, failure: i.Failure}
 	switch {
 	case i.Compensation == machine.Succeeded, i.Status == machine.Failed && i.Compensation == "":
 		end.status = machine.Failed
@@ -205,18 +205,17 @@ func (r *run) runInner(ctx context.Context, cmd *command, key, in string) ended 
 	return end
 }
 
-// goOnInner takes up an inner saga that had begun. One that has halted goes on, as
-// the outer one does.
-func (r *run) goOnInner(ctx context.Context, inner *run) (*run, error) {
+// resumeInner resumes an inner saga that had begun. One that has halted continues, as the outer one does.
+func (r *run) resumeInner(ctx context.Context, inner *run) (*run, error) {
 	i := inner.inst
 	if i.Live {
-		return r.rerun(ctx, inner, takeUp(i))
+		return r.rerun(ctx, inner, restartBatch(i))
 	}
 	if i.Status != machine.Unknown || i.Compensation != "" {
 		return inner, nil
 	}
 	halted := *i
-	b, err := r.e.goOn(ctx, &machine.Log{Instance: i, Rows: inner.h.Rows()}, inner.program)
+	b, err := r.e.forwardBatch(ctx, &machine.Log{Instance: i, Rows: inner.h.Rows()}, inner.program)
 	if errors.Is(err, driver.ErrChanged) {
 		*i = halted
 		return inner, nil
@@ -227,7 +226,7 @@ func (r *run) goOnInner(ctx context.Context, inner *run) (*run, error) {
 	return r.rerun(ctx, inner, b)
 }
 
-// rerun takes an inner saga up with b, and runs it to its end.
+// rerun resumes a nested saga with b, and runs it to its end.
 func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, error) {
 	if err := r.Log().Write(ctx, b); err != nil {
 		return nil, err
@@ -238,7 +237,7 @@ func (r *run) rerun(ctx context.Context, inner *run, b *machine.Batch) (*run, er
 
 // undoInner undoes the saga that a command has run.
 func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
-	inner, err := r.begunInner(ctx, cmd, key)
+	inner, err := r.loadInner(ctx, cmd, key)
 	if err != nil {
 		return fatal{err}
 	}
@@ -250,7 +249,7 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 		i.Status = machine.Failed
 	}
 	i.Compensation = machine.Running
-	if inner, err = r.rerun(ctx, inner, takeUp(i)); err != nil {
+	if inner, err = r.rerun(ctx, inner, restartBatch(i)); err != nil {
 		return fatal{err}
 	}
 	if inner.inst.Compensation == machine.Failed {
@@ -259,8 +258,8 @@ func (r *run) undoInner(ctx context.Context, cmd *command, key string) error {
 	return nil
 }
 
-// begunInner reads the saga that a command has begun, or returns nil.
-func (r *run) begunInner(ctx context.Context, cmd *command, key string) (*run, error) {
+// loadInner reads the saga that a command has begun, or returns nil.
+func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, error) {
 	ids, err := r.Log().Children(ctx, driver.ChildOf(cmd.row))
 	if err != nil || len(ids) == 0 {
 		return nil, err
@@ -273,7 +272,7 @@ func (r *run) begunInner(ctx context.Context, cmd *command, key string) (*run, e
 		return nil, fmt.Errorf("saga %s: it is not one of %s", ids[0], key)
 	}
 	p := r.e.defined(d)
-	if err := r.e.have(p, ids[0]); err != nil {
+	if err := r.e.checkRegistered(p, ids[0]); err != nil {
 		return nil, err
 	}
 	return r.inner(p, log.Instance, log.Rows), nil
@@ -282,6 +281,6 @@ func (r *run) begunInner(ctx context.Context, cmd *command, key string) (*run, e
 // inner returns a run within this one.
 func (r *run) inner(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	inner := r.e.newRun(p, i, rows)
-	inner.order, inner.XID, inner.limit = r.inside, r.XID, r.limit
+	inner.undoRequested, inner.XID, inner.deadline = r.undoNested, r.XID, r.deadline
 	return inner
 }

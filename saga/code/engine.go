@@ -24,7 +24,7 @@ type Engine struct {
 	programs map[string]*Program // by name@version
 	// waiting are the instances that wait for a signal.
 	waiting map[string]listener
-	// watching: signals that other processes take in are looked for.
+	// watching: the poller for signals from other processes runs.
 	watching bool
 }
 
@@ -97,10 +97,10 @@ func (e *Engine) defined(d sagalog.Definition) *Program {
 }
 
 // Able returns an error if this process does not have the code of a definition.
-func (e *Engine) Able(d sagalog.Definition) error { return e.have(e.defined(d), d.ID) }
+func (e *Engine) Able(d sagalog.Definition) error { return e.checkRegistered(e.defined(d), d.ID) }
 
-// have fails if the code is not there.
-func (e *Engine) have(p *Program, id string) error {
+// checkRegistered fails if the code is not there.
+func (e *Engine) checkRegistered(p *Program, id string) error {
 	if p.Run != nil {
 		return nil
 	}
@@ -172,25 +172,24 @@ func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.
 	return run
 }
 
-// Resume is a driver.Resume, after a crash. The saga is settled when the function has
-// done again what it had done.
+// Resume is the driver.Resume for recovery. The Run is settled when the replay has reached the end of the log.
 func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
-	return e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) { return takeUp(log.Instance), nil })(life, log, d)
+	return e.resume(func(log *machine.Log, _ *Program) (*machine.Batch, error) { return restartBatch(log.Instance), nil })(life, log, d)
 }
 
-// Forward runs the step of a saga that failed last again, and goes on.
+// Forward runs the step of a saga that failed last again, and continues.
 func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
-	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.goOn(ctx, log, p) }))
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.forwardBatch(ctx, log, p) }))
 }
 
-// goOn is restart for a saga that is to go on. Its function may have done more after the step had failed that is to be repeated: then
-// it cannot, and stays as it is, so that it can be undone.
-func (e *Engine) goOn(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
-	b, err := e.restart(log, p, false)
+// forwardBatch is operationBatch for Forward. It fails if the function has acted on the failure of the step to retry;
+// the saga then stays as it is, and can be undone.
+func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {
+	b, err := e.operationBatch(log, p, false)
 	if err != nil || b == nil || len(b.Again) == 0 {
 		return b, err
 	}
-	if err := e.newRun(p, log.Instance, log.Rows).rehearse(ctx); err != nil {
+	if err := e.newRun(p, log.Instance, log.Rows).checkReplay(ctx); err != nil {
 		return nil, fmt.Errorf("%w; if the function came there because %q had failed, the saga can only be undone", err, b.Again[0].Name)
 	}
 	return b, nil
@@ -198,7 +197,7 @@ func (e *Engine) goOn(ctx context.Context, log *machine.Log, p *Program) (*machi
 
 // Compensate undoes a saga, also one that is running, if it may be undone.
 func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable) (*driver.Saga, error) {
-	if e.UndoRunning(id, ordered()) {
+	if e.UndoRunning(id, rollbackRequested()) {
 		if err := e.Ended(ctx, id); err != nil {
 			return nil, err
 		}
@@ -214,19 +213,19 @@ func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable)
 		if !may(log.Instance) {
 			return nil, nil
 		}
-		return e.restart(log, p, true)
+		return e.operationBatch(log, p, true)
 	}))
 }
 
-// CompensateExcept undoes a saga of which a person has undone a step by hand whose compensation had failed. The step is named by the
-// id of its row.
+// CompensateExcept undoes a saga of which an operator has undone a step by hand whose compensation had failed. The step
+// is named by the id of its row.
 func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
 		undone := history.New(log.Rows).Undo(&machine.Row{ID: step})
 		if undone == nil || !undone.Finished() || undone.Status == machine.Succeeded {
 			return nil, fmt.Errorf("%w: no compensation of the step %s has failed", machine.ErrDenied, step)
 		}
-		b, err := e.restart(log, p, true)
+		b, err := e.operationBatch(log, p, true)
 		if err == nil && b != nil {
 			undone.Status, undone.Ended = machine.Succeeded, log.Instance.Updated
 			b.Done = append(b.Done, undone)
@@ -235,15 +234,16 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 	}))
 }
 
-func ordered() *machine.Failure {
+func rollbackRequested() *machine.Failure {
 	return &machine.Failure{Class: "Compensate", Message: "a rollback was ordered"}
 }
 
-// resume returns what takes up a claimed saga with the batch of begin; nil means that nothing is to be done.
+// resume returns a driver.Resume that writes the batch of begin and runs the saga. A nil batch means that nothing is to
+// be done.
 func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
 	return func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		id, p := log.Instance.ID, e.defined(d)
-		if err := e.have(p, id); err != nil {
+		if err := e.checkRegistered(p, id); err != nil {
 			return nil, nil, err
 		}
 		b, err := begin(log, p)
@@ -260,8 +260,9 @@ func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, erro
 	}
 }
 
-// restart returns what takes an instance up again, or nil if nothing is to be done.
-func (e *Engine) restart(log *machine.Log, p *Program, undo bool) (*machine.Batch, error) {
+// operationBatch returns the batch that restarts an instance to go forward or to be undone, or nil if nothing is to be
+// done.
+func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machine.Batch, error) {
 	i := log.Instance
 	if err := e.Busy(i, p.Timeout); err != nil {
 		return nil, err
@@ -274,7 +275,7 @@ func (e *Engine) restart(log *machine.Log, p *Program, undo bool) (*machine.Batc
 		i.Compensation = machine.Running
 		if i.Live {
 			i.Status = machine.Failed
-			i.Failure = ordered()
+			i.Failure = rollbackRequested()
 		}
 	case i.Compensation != "":
 		return nil, fmt.Errorf("%w: it is being undone; call Compensate to continue", machine.ErrDenied)
@@ -287,13 +288,13 @@ func (e *Engine) restart(log *machine.Log, p *Program, undo bool) (*machine.Batc
 			again = append(again, r)
 		}
 	}
-	b := takeUp(i)
+	b := restartBatch(i)
 	b.Again = again
 	return b, nil
 }
 
-// takeUp makes an instance this run's: from then on nobody else who still runs it can write anything of it.
-func takeUp(i *machine.Instance) *machine.Batch {
+// restartBatch gives an instance a new Updated, which fences off the writes of any earlier run.
+func restartBatch(i *machine.Instance) *machine.Batch {
 	b := &machine.Batch{Restart: i, Before: i.Updated}
 	i.Updated, i.Live = time.Now().UTC().Truncate(time.Millisecond), true
 	if !i.Updated.After(b.Before) {

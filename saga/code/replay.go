@@ -17,7 +17,7 @@ var errEndOfLog = errors.New("the end of the log")
 // Check returns why this engine could not continue or undo a saga, or nil. It calls no step and writes nothing.
 func (e *Engine) Check(ctx context.Context, log *machine.Log, d sagalog.Definition) error {
 	p := e.defined(d)
-	if err := e.have(p, log.Instance.ID); err != nil {
+	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return err
 	}
 	return e.newRun(p, log.Instance, log.Rows).dryRun(ctx)
@@ -49,7 +49,7 @@ func (r *run) dryRun(ctx context.Context) error {
 }
 
 func (r *run) dryRunInner(ctx context.Context, cmd *command) error {
-	inner, err := r.begunInner(ctx, cmd, cmd.place.Name)
+	inner, err := r.loadInner(ctx, cmd, cmd.place.Name)
 	if err == nil && inner != nil {
 		err = inner.dryRun(ctx)
 	} else if err == nil && r.e.program(cmd.place.Name) == nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// run is one run of a saga in code: from its start, or from what the log has of
-// it, to its end. One goroutine owns it, and lets its strands run by turns.
+// run is one run of a saga in code: from its start, or from what the log has of it, to its end. One goroutine owns it,
+// and lets its coroutines run by turns.
 type run struct {
 	driver.Transaction
 	e       *Engine
@@ -24,30 +24,29 @@ type run struct {
 	inst    *machine.Instance
 	h       *history.History
 	life    *driver.Life
-	// limit is when the saga has taken too long.
-	limit time.Time
-	// replayed is closed when the function has done again what the log has.
-	replayed   chan struct{}
-	isReplayed func()
+	// deadline is when the saga times out.
+	deadline time.Time
+	// replayed is closed when the replay has reached the end of the log.
+	replayed     chan struct{}
+	markReplayed func()
 
-	strands, ready []*strand
-	current        atomic.Pointer[strand]
-	yielded        chan struct{}
-	unwinding      bool
+	coroutines, ready []*coroutine
+	current           atomic.Pointer[coroutine]
+	yielded           chan struct{}
+	unwinding         bool
 	// now is the time of the last event that the function knows.
 	now      time.Time
 	versions map[string]int
-	// fresh are commands that the strands gave since the last event; open are those
-	// that wait, by path; all are those that the function has come to, by path.
-	fresh     []*command
+	// issued are the commands since the last event; open are the unfinished ones, by path; all are those that the
+	// function has reached, by path.
+	issued    []*command
 	open, all map[string]*command
 	// refused is why the function cannot be run.
 	refused error
 	out     string
-	// order is closed when the saga is to be undone where it is; inside is the
-	// same for the sagas in it.
-	order  <-chan struct{}
-	inside chan struct{}
+	// undoRequested is closed to interrupt and undo the saga; undoNested passes that on to its nested sagas.
+	undoRequested <-chan struct{}
+	undoNested    chan struct{}
 	// undoing: the saga is undone as soon as the function is where the log is.
 	undoing bool
 	// undone is the row whose compensation is under way.
@@ -66,21 +65,21 @@ type run struct {
 	inbox map[string][]*machine.Row
 
 	// calls are steps and inner sagas under way.
-	results chan ended
+	results chan completion
 	calls   int
 }
 
 // newRun returns a run of an instance that the engine has claimed.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows), life: e.Life(i.ID),
-		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, inside: make(chan struct{}),
-		open: map[string]*command{}, all: map[string]*command{}, results: make(chan ended), undoing: i.Compensation != "",
-		limit: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
-	r.isReplayed = sync.OnceFunc(func() { close(r.replayed) })
+		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),
+		open: map[string]*command{}, all: map[string]*command{}, results: make(chan completion), undoing: i.Compensation != "",
+		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
+	r.markReplayed = sync.OnceFunc(func() { close(r.replayed) })
 	at, _ := i.StartParams[codeTime].(int64)
 	r.now = time.UnixMilli(at).UTC()
 	if r.life != nil {
-		r.order = r.life.Undo
+		r.undoRequested = r.life.Undo
 	}
 	return r
 }
@@ -104,18 +103,18 @@ func (r *run) run(ctx context.Context) error {
 	main, err := r.play(ctx, calls)
 	if errors.Is(err, errUndo) {
 		stopCalls()
-		close(r.inside)
+		close(r.undoNested)
 		return r.interrupted(ctx)
 	}
 	if err != nil {
 		return err
 	}
-	r.isReplayed()
+	r.markReplayed()
 	return r.returned(ctx, main.err)
 }
 
-// rehearse tells whether the function comes to all that the log has. It writes and calls nothing.
-func (r *run) rehearse(ctx context.Context) error {
+// checkReplay returns an error unless the function reaches every action in the log. It writes and calls nothing.
+func (r *run) checkReplay(ctx context.Context) error {
 	defer r.unwind()
 	r.undoing = true
 	if _, err := r.play(ctx, ctx); !errors.Is(err, errUndo) {
@@ -125,7 +124,7 @@ func (r *run) rehearse(ctx context.Context) error {
 }
 
 // play runs the function until it returns.
-func (r *run) play(ctx, calls context.Context) (*strand, error) {
+func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
 	if !r.first && (!r.undoing || r.h.Behind()) { // a saga that has done nothing can always be undone
 		if err := r.checkValue(history.Place{}, in, r.program.Input); err != nil {
@@ -150,8 +149,8 @@ func (r *run) play(ctx, calls context.Context) (*strand, error) {
 
 // advance lets the function run until it waits, makes durable what it has begun, and
 // gives it the next result.
-func (r *run) advance(ctx, calls context.Context, main *strand) error {
-	r.turn()
+func (r *run) advance(ctx, calls context.Context, main *coroutine) error {
+	r.runReady()
 	if r.refused != nil {
 		return r.refused
 	}
@@ -175,8 +174,8 @@ func (r *run) advance(ctx, calls context.Context, main *strand) error {
 // that are new, all at once.
 func (r *run) begin(ctx context.Context) error {
 	var b machine.Batch
-	for _, cmd := range r.fresh {
-		if r.undoing && !r.h.Has(cmd.place.Path) { // the order to undo came before this
+	for _, cmd := range r.issued {
+		if r.undoing && !r.h.Has(cmd.place.Path) { // the request to undo came before this
 			continue
 		}
 		if first := r.open[cmd.place.Path]; first != nil { // branches that ask for one version share its row
@@ -204,13 +203,13 @@ func (r *run) begin(ctx context.Context) error {
 		cmd.row = &machine.Row{InstanceID: r.inst.ID, Name: cmd.place.Name, Type: string(cmd.place.Kind), ServiceName: r.program.Key(),
 			ServiceMethod: cmd.place.Path, Started: time.Now().UTC().Truncate(time.Millisecond), Input: cmd.input, Status: machine.Running}
 		cmd.row.ForUpdate = cmd.undo != nil
-		if err := r.identify(ctx, cmd.row); err != nil {
-			return r.stopFor(err, cmd)
+		if err := r.assignID(ctx, cmd.row); err != nil {
+			return r.abortStep(err, cmd)
 		}
 		r.h.Number(cmd.row)
 		b.Begun = append(b.Begun, cmd.row)
 	}
-	r.fresh = nil
+	r.issued = nil
 	if len(b.Begun) == 0 {
 		return nil
 	}
@@ -225,7 +224,7 @@ func (r *run) begin(ctx context.Context) error {
 		for _, row := range b.Begun {
 			r.all[row.ServiceMethod].row = nil
 		}
-		return r.stopFor(err, r.open[b.Begun[0].ServiceMethod])
+		return r.abortStep(err, r.open[b.Begun[0].ServiceMethod])
 	} else if err != nil {
 		return err
 	}
@@ -235,8 +234,8 @@ func (r *run) begin(ctx context.Context) error {
 	return nil
 }
 
-// identify gives a new row its id: that of a branch for what is called.
-func (r *run) identify(ctx context.Context, row *machine.Row) (err error) {
+// assignID gives a new row its id. Steps and nested sagas get that of a branch.
+func (r *run) assignID(ctx context.Context, row *machine.Row) (err error) {
 	if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {
 		row.ID = r.RowID()
 		return nil
@@ -245,8 +244,8 @@ func (r *run) identify(ctx context.Context, row *machine.Row) (err error) {
 	return err
 }
 
-// stopFor makes the saga undo itself since a step cannot begin.
-func (r *run) stopFor(err error, cmd *command) error {
+// abortStep makes the saga undo itself since a step cannot begin.
+func (r *run) abortStep(err error, cmd *command) error {
 	f := r.FailureOf(err)
 	f.Message = fmt.Sprintf("%s cannot begin: %s", cmd.place.Name, f.Message)
 	r.inst.Failure = f
@@ -279,8 +278,8 @@ func (r *run) write(ctx context.Context, b *machine.Batch) error {
 	})
 }
 
-// nextResults returns the rows that end next: as the log has it, and then as things
-// go.
+// nextResults returns the rows that end next: from the log during a replay, and afterwards by making the calls and
+// waiting.
 func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	rows, err := r.h.NextEnds()
 	if err != nil {
@@ -297,7 +296,7 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	if err := r.h.Complete(); err != nil {
 		return nil, r.changed(err)
 	}
-	r.isReplayed()
+	r.markReplayed()
 	if r.undoing {
 		return nil, errUndo
 	}
@@ -327,8 +326,8 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 func (r *run) launch(ctx context.Context, cmd *command) {
 	cmd.launched = true
 	r.calls++
-	broken := ended{command: cmd, status: machine.Unknown, failure: r.FailureOf(driver.ErrBrokeOff)}
-	driver.Go(r.results, broken, func() ended {
+	broken := completion{command: cmd, status: machine.Unknown, failure: r.FailureOf(driver.ErrBrokeOff)}
+	driver.Go(r.results, broken, func() completion {
 		end := cmd.do(ctx)
 		end.command = cmd
 		return end
@@ -336,7 +335,7 @@ func (r *run) launch(ctx context.Context, cmd *command) {
 }
 
 // record makes the end of a command durable.
-func (r *run) record(ctx context.Context, end ended) error {
+func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal
 	}
@@ -362,13 +361,13 @@ func (r *run) record(ctx context.Context, end ended) error {
 }
 
 // await waits until a command ends, or something else puts an end to waiting.
-func (r *run) await(ctx context.Context) (ended, error) {
-	limit := time.NewTimer(time.Until(r.limit))
+func (r *run) await(ctx context.Context) (completion, error) {
+	limit := time.NewTimer(time.Until(r.deadline))
 	defer limit.Stop()
 	news := r.listen()
 	defer r.unlisten(news)
 	for {
-		end, wait, err := r.waited(ctx)
+		end, wait, err := r.pollWaits(ctx)
 		if err != nil || end.command != nil {
 			return end, err
 		}
@@ -380,14 +379,14 @@ func (r *run) await(ctx context.Context) (ended, error) {
 		case end = <-r.results:
 			r.calls--
 			if errors.Is(end.fatal, driver.ErrClosed) { // an inner saga is parked, and the steps beside it may still end
-				end = ended{}
+				end = completion{}
 			}
 		case <-time.After(wait):
 		case <-news:
 		case <-limit.C:
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
 			err = errUndo
-		case <-r.order:
+		case <-r.undoRequested:
 			r.inst.Failure = &machine.Failure{Class: "Compensate", Message: "the outer saga is undone"}
 			if r.inst.ParentID == "" {
 				r.inst.Failure = r.life.Cause

@@ -22,9 +22,8 @@ var ErrEnded = errors.New("the saga has ended")
 
 // SignalOptions are for one signal.
 type SignalOptions struct {
-	// Key makes a signal one of a kind: a second one with the same key, to the
-	// same saga, is not delivered. So a Signal whose outcome is not known can be
-	// repeated.
+	// Key is an idempotency key: a saga gets only one signal of the same name and key, so a Signal with an unknown
+	// outcome can be retried.
 	Key string
 }
 
@@ -33,7 +32,7 @@ func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o Sig
 	if err := e.signal(ctx, id, name, payload, o); err != nil {
 		return fmt.Errorf("saga: signal %q to %s: %w", name, id, err)
 	}
-	e.nudge(id, name)
+	e.notify(id, name)
 	return nil
 }
 
@@ -61,9 +60,9 @@ func (e *Engine) signal(ctx context.Context, id, name string, payload any, o Sig
 		return err
 	case d.Type != sagalog.Code:
 		return errors.New("a state machine takes no signals")
-	case hearsNothing(i) && o.Key == "":
+	case refusesSignals(i) && o.Key == "":
 		return ErrEnded
-	case hearsNothing(i):
+	case refusesSignals(i):
 		return e.undelivered(ctx, id, rowID)
 	}
 	delivered := &machine.Row{}
@@ -78,8 +77,9 @@ func (e *Engine) signal(ctx context.Context, id, name string, payload any, o Sig
 	if err != nil && (o.Key == "" || !errors.Is(err, sagalog.ErrExists)) {
 		return err
 	}
-	// The saga may have ended before the write. If that cannot be read, the signal counts as sent: a repetition would be a second one.
-	if i, err = e.Instance(ctx, id); err == nil && hearsNothing(i) {
+	// The saga may have ended before the write. If that cannot be read, the signal counts as sent: a repetition would
+	// be a second one.
+	if i, err = e.Instance(ctx, id); err == nil && refusesSignals(i) {
 		return e.undelivered(ctx, id, rowID)
 	}
 	return nil
@@ -97,13 +97,13 @@ func (e *Engine) undelivered(ctx context.Context, id, rowID string) error {
 	return ErrEnded
 }
 
-// hearsNothing tells whether an instance takes no more signals: it has ended, or is being undone.
-func hearsNothing(i *machine.Instance) bool {
+// refusesSignals reports whether an instance takes no more signals: it has ended, or is being undone.
+func refusesSignals(i *machine.Instance) bool {
 	return i.Compensation != "" || !i.Live && i.Status != machine.Unknown
 }
 
-// sentPrefix and the milliseconds since 1970 are the ServiceType of a signal: the tables' times are local, and ambiguous
-// when summer time ends. The prefix keeps history.Begun from reading them as a position.
+// sentPrefix and the milliseconds since 1970 are the ServiceType of a signal: the tables' times are local, and
+// ambiguous when summer time ends. The prefix keeps history.Begun from reading them as a position.
 const sentPrefix = "t"
 
 func sentAt(signal *machine.Row) time.Time {

@@ -75,7 +75,7 @@ func entry[T any](params any, key string) (T, bool) {
 	return v, ok
 }
 
-// diff decodes a logged value as t. The type's JSON methods are code of the application.
+// diff decodes a logged value as t. The type's JSON methods are application code.
 func (r *run) diff(text string, t reflect.Type) (d exactjson.Difference, err error) {
 	err = r.Protect(r.inst.ID, "decoding "+t.String(), func() error {
 		v := reflect.New(t).Interface()
@@ -183,7 +183,7 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	return nil
 }
 
-// noteReading adds to a command's new result how the present code reads it, if the log has room for that.
+// noteReading adds to a command's new result how the present code reads it, if the log has space for that.
 func (r *run) noteReading(cmd *command) {
 	if cmd.result == nil || cmd.suspect || cmd.row.Status != machine.Succeeded {
 		return

@@ -11,11 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// longest is how long nothing need be looked at.
-const longest = time.Hour
+// maxWait is the longest sleep between two calls of pollWaits.
+const maxWait = time.Hour
 
-// waited returns a timer or a wait that has ended, or how long to wait for one.
-func (r *run) waited(ctx context.Context) (end ended, wait time.Duration, err error) {
+// pollWaits returns a timer or a wait that has ended, or how long to wait for one.
+func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration, err error) {
 	now := time.Now() // before the read, which then has every signal that came in time
 	if err := r.fillInbox(ctx); err != nil {
 		return end, 0, err
@@ -41,21 +41,21 @@ func (r *run) waited(ctx context.Context) (end ended, wait time.Duration, err er
 		s := r.inbox[receiver.signal][0]
 		r.inbox[s.Name] = r.inbox[s.Name][1:]
 		text, _ := s.Input.(string)
-		return ended{command: receiver, value: text, status: machine.Succeeded, signal: s}, 0, r.checkPending(receiver, s)
+		return completion{command: receiver, value: text, status: machine.Succeeded, signal: s}, 0, r.checkPending(receiver, s)
 	case first == nil:
-		return end, longest, nil
+		return end, maxWait, nil
 	case !expired:
-		return end, min(time.Until(first.due), longest), nil
+		return end, min(time.Until(first.due), maxWait), nil
 	}
-	end = ended{command: first, value: "null", status: machine.Succeeded}
+	end = completion{command: first, value: "null", status: machine.Succeeded}
 	if first.signal != "" {
 		end.status, end.failure = machine.Failed, &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
 	}
 	return end, 0, nil
 }
 
-// cameAfter reports whether a timer or wait would have ended before a signal, had a node been running the saga. One that
-// begins after its due time still finds the signals that are there.
+// cameAfter reports whether a timer or wait would have ended before a signal, had a node been running the saga. One
+// that begins after its due time still finds the signals that are there.
 func cameAfter(signal *machine.Row, cmd *command) bool {
 	sent := sentAt(signal)
 	return sent.After(cmd.due) && sent.After(cmd.row.Started)
@@ -90,22 +90,22 @@ func (r *run) fillInbox(ctx context.Context) error {
 // listener is a run that waits for signals.
 type listener struct {
 	names []string
-	news  chan struct{}
+	wake  chan struct{}
 }
 
-// nudge lets an instance look for a signal, if it waits for one of that name.
-func (e *Engine) nudge(id, name string) {
+// notify wakes an instance if it waits for a signal of that name.
+func (e *Engine) notify(id, name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l := e.waiting[id]; slices.Contains(l.names, name) {
 		select {
-		case l.news <- struct{}{}:
+		case l.wake <- struct{}{}:
 		default:
 		}
 	}
 }
 
-// listen returns what tells of signals while a run waits for some.
+// listen returns the channel on which notify wakes the run, or nil if it waits for no signal.
 func (r *run) listen() chan struct{} {
 	names := r.missing()
 	if len(names) == 0 {
@@ -126,8 +126,8 @@ func (r *run) unlisten(news chan struct{}) {
 	}
 }
 
-// watchEvery is how often signals are looked for that other processes took in.
-const watchEvery = time.Second
+// pollInterval is how often the log is polled for signals from other processes.
+const pollInterval = time.Second
 
 // watchSignals looks for signals until the engine closes. The caller holds e.mu.
 func (e *Engine) watchSignals(ctx context.Context) {
@@ -138,7 +138,7 @@ func (e *Engine) watchSignals(ctx context.Context) {
 	ctx, stop := context.WithCancel(ctx)
 	e.Background(func() { <-e.Parked(); stop() }) // also a read that hangs
 	e.Background(func() {
-		for driver.Sleep(ctx, watchEvery) {
+		for driver.Sleep(ctx, pollInterval) {
 			if err := e.pollSignals(ctx); err != nil && ctx.Err() == nil {
 				e.Logger.Warn("saga: signals from other processes could not be read; trying again", "error", err)
 			}
@@ -164,7 +164,7 @@ func (e *Engine) pollSignals(ctx context.Context) error {
 			return err
 		}
 		for _, row := range rows {
-			e.nudge(row.InstanceID, row.Name)
+			e.notify(row.InstanceID, row.Name)
 		}
 	}
 	return nil

@@ -20,15 +20,12 @@ type Config struct {
 	// Tenant separates machines and instances of one store. Default "000001", as
 	// in Seata.
 	Tenant string
-	// Application stands beside the definitions in the store. Default: that of the
-	// Coordinator.
+	// Application is stored with the definitions. Default: that of the Coordinator.
 	Application string
-	// Coordinator makes each saga a global transaction. It is client.Client.Saga().
-	// Its orders reach any engine of the same application and group, so all of
-	// them need the same store.
+	// Coordinator makes each saga a global transaction. It is client.Client.Saga(). Its phase-two requests reach any
+	// engine of the same application and group, so all of them need the same store.
 	Coordinator Coordinator
-	// Timeout bounds a saga from its start, or from where it was taken up again.
-	// Default 30 min.
+	// Timeout bounds a saga from its start, or from where it was resumed. Default 30 min.
 	Timeout time.Duration
 	// InvokeTimeout bounds one call of a service. Default 5 min.
 	InvokeTimeout time.Duration
@@ -57,7 +54,7 @@ type Config struct {
 	// ErrorNames give errors the names that Catch, Retry and $Exception{…} use: an
 	// error that wraps the value goes by the key.
 	ErrorNames map[string]error
-	// Logger gets what nobody else is told. Default slog.Default().
+	// Logger gets the errors and warnings that have no caller to return to. Default slog.Default().
 	Logger *slog.Logger
 	// FloatNumbers decodes each number in an any as a float64, as encoding/json does, which
 	// loses digits beyond 2^53. By default an integer is an int64. The variables of state
@@ -65,7 +62,7 @@ type Config struct {
 	FloatNumbers bool
 }
 
-func (c *Config) complete() error {
+func (c *Config) applyDefaults() error {
 	if c.Store == nil {
 		return errors.New("saga: Config.Store is missing; sagalog.OpenSQL makes one")
 	}
@@ -97,7 +94,7 @@ type Coordinator interface {
 	Identity() (application, group string)
 	// Begin starts a global transaction and returns its XID.
 	Begin(ctx context.Context, name string, timeout time.Duration) (string, error)
-	// Report tells how the saga stands and returns what the coordinator makes of it.
+	// Report sends the saga's status and returns the transaction's.
 	Report(ctx context.Context, xid string, status protocol.GlobalStatus) (protocol.GlobalStatus, error)
 }
 
@@ -111,7 +108,7 @@ type Invoker interface {
 
 // Request is a call of a service.
 type Request struct {
-	// Service, Method, Type and ParameterTypes stand so in the state.
+	// Service, Method, Type and ParameterTypes are copied from the state.
 	Service, Method, Type string
 	ParameterTypes        []string
 	// Input are the arguments, made of JSON's values.
@@ -119,17 +116,16 @@ type Request struct {
 	Call  Call
 }
 
-// Call tells a service which run it is part of.
+// Call identifies a call to its service.
 type Call struct {
-	// Instance is the saga's id, which is its XID under a coordinator; for a
-	// machine in a machine it is the inner instance's.
+	// Instance is the saga's id, which is its XID under a coordinator; for a nested machine it is the inner instance's.
 	Instance string
 	// XID is the global transaction, or empty.
 	XID string
 	// State is the state's name.
 	State string
-	// Key is equal for all calls of a run, its retries and repetitions after a
-	// crash, and different for all else: services recognise repetitions by it.
+	// Key is the idempotency key: the same for all retries of a call, also after a crash, and different for every other
+	// call.
 	Key string
 	// Compensates is the Key of the run that this one undoes, or empty.
 	Compensates string

@@ -17,8 +17,8 @@ import (
 // branch (org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
 const namePrefix = "$Saga_"
 
-// Begin claims a new instance. Its id is its XID under a coordinator, if the saga is
-// known: to the log, and so to the coordinator.
+// Begin claims a new instance. known is whether it will be logged; only then does it become a global transaction, whose
+// XID is its id.
 func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
 	id = sagalog.NewID(time.Now())
 	if d.Coordinator != nil && known {
@@ -58,9 +58,8 @@ func rootID(i *machine.Instance) string {
 	return i.ParentID[:max(strings.LastIndexByte(i.ParentID, ':'), 0)]
 }
 
-// RowID is that of a run without a branch: a number, as an engine of Java that goes
-// on with the saga may want to report it as a branch, and greater than those before.
-// It is unique within its instance.
+// RowID returns the id for a run without a branch. It is unique within its instance, ascending, and numeric, as a Java
+// engine that continues the saga may report it as a branch.
 func (d *Driver) RowID() string {
 	const counterBits = 21
 	n := d.rows.Add(1) & (1<<counterBits - 1)
@@ -76,7 +75,7 @@ type Transaction struct {
 	Machine string
 }
 
-// TransactionOf returns that of an instance, whose log the coordinator may know.
+// TransactionOf returns the Transaction of an instance. known is as for Begin.
 func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
 	t := Transaction{Driver: d, Machine: name}
 	if d.Coordinator != nil && known {
@@ -85,43 +84,42 @@ func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Tra
 	return t
 }
 
-// alone is how long no coordinator is asked about branches after none has answered: each run would wait for it, until the saga has
-// taken too long.
-const alone = time.Minute
+// branchPause is how long no branches are registered or reported after the coordinator was unavailable. Otherwise each
+// step would wait for it, until the saga timed out.
+const branchPause = time.Minute
 
-func (d *Driver) isAlone() bool {
-	until := d.aloneUntil.Load()
+func (d *Driver) branchesPaused() bool {
+	until := d.branchesPausedUntil.Load()
 	return until != nil && time.Now().Before(*until)
 }
 
-// unanswered tells whether an error means that no coordinator has answered.
-func (d *Driver) unanswered(err error) bool {
+// pauseIfUnavailable begins a branchPause if err means that no coordinator has answered, and reports whether it did.
+func (d *Driver) pauseIfUnavailable(err error) bool {
 	if !errors.Is(err, rm.ErrUnavailable) {
 		return false
 	}
-	until := time.Now().Add(alone)
-	d.aloneUntil.Store(&until)
+	until := time.Now().Add(branchPause)
+	d.branchesPausedUntil.Store(&until)
 	return true
 }
 
-// Branch returns the id of a new run of a state: that of a branch under a
-// coordinator, which keeps the data with it. Branches are there to be looked at, so
-// that the saga goes on without one while no coordinator answers, or when it takes no more.
+// Branch returns the id for a new run of a state: under a coordinator, that of a new branch with the data. Branches
+// only show progress, so the saga continues without one if the coordinator is unavailable or accepts no more.
 func (t Transaction) Branch(ctx context.Context, state, data string) (string, error) {
 	life := t.Life(t.XID)
-	if t.XID == "" || t.NoBranches || t.isAlone() || life != nil && life.full.Load() {
+	if t.XID == "" || t.NoBranches || t.branchesPaused() || life != nil && life.atMaxBranches.Load() {
 		return t.RowID(), nil
 	}
 	id, err := t.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: t.XID, Type: protocol.TypeSaga, ResourceID: t.Machine + "#" + state,
 		ApplicationData: data, RequestKey: sagalog.NewID(time.Now()),
 	})
-	if t.unanswered(err) {
-		t.Logger.Info("saga: no coordinator answers; states run without branches", "saga", t.XID, "state", state, "for", alone, "error", err)
+	if t.pauseIfUnavailable(err) {
+		t.Logger.Info("saga: no coordinator answers; states run without branches", "saga", t.XID, "state", state, "for", branchPause, "error", err)
 		return t.RowID(), nil
 	}
 	if err != nil && strings.Contains(err.Error(), "as many as max-branches allows") { // Seata's protocol has no code for it
-		if life != nil && !life.full.Swap(true) {
+		if life != nil && !life.atMaxBranches.Swap(true) {
 			t.Logger.Info("saga: max-branches is reached; further states run without branches", "saga", t.XID, "state", state)
 		}
 		return t.RowID(), nil
@@ -132,9 +130,9 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 	return strconv.FormatInt(id, 10), nil
 }
 
-// tellEnd reports what a written end means to the coordinator. What it does not
-// hear now it asks for: it orders the saga on, and gets the answer from the log.
-func (t Transaction) tellEnd(ctx context.Context, i *machine.Instance, timeout time.Duration) {
+// reportEnd reports a logged end to the coordinator. If that fails, the coordinator sends a phase-two request later,
+// which is answered from the log.
+func (t Transaction) reportEnd(ctx context.Context, i *machine.Instance, timeout time.Duration) {
 	if t.XID == "" || i == nil || i.ParentID != "" || time.Since(i.Updated) > timeout {
 		return
 	}
@@ -165,7 +163,7 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 			}
 		}
 	}
-	t.tellEnd(ctx, b.Finish, timeout)
+	t.reportEnd(ctx, b.Finish, timeout)
 }
 
 // globalStatus is what a coordinator is told of an instance's end
@@ -195,13 +193,13 @@ func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
 		return
 	}
 	id, err := strconv.ParseInt(first.ID, 10, 64)
-	if err != nil || t.isAlone() { // it began without a coordinator, or there is none
+	if err != nil || t.branchesPaused() { // it began without a coordinator, or there is none
 		return
 	}
 	err = t.Coordinator.ReportBranch(ctx, rm.Report{Status: status,
 		Branch: rm.Branch{XID: t.XID, ID: id, Type: protocol.TypeSaga, ResourceID: t.Machine + "#" + first.Name}})
 	if err != nil {
-		t.unanswered(err)
+		t.pauseIfUnavailable(err)
 		t.Logger.Info("saga: a branch's status was not reported", "saga", t.XID, "state", r.Name, "error", err)
 	}
 }

@@ -19,10 +19,10 @@ type Driver struct {
 	Config
 	// rows counts the runs of states.
 	rows atomic.Uint64
-	// stranded: errors of the log may have left sagas of this node that nobody runs.
-	stranded atomic.Bool
-	// aloneUntil is when coordinators are asked about branches again; nil if they have always answered.
-	aloneUntil atomic.Pointer[time.Time]
+	// needsRescan: errors of the log may have left sagas of this node that nobody runs.
+	needsRescan atomic.Bool
+	// branchesPausedUntil is when coordinators are asked about branches again; nil if they have always answered.
+	branchesPausedUntil atomic.Pointer[time.Time]
 
 	mu sync.Mutex
 	// definitions never change once they are in the log.
@@ -31,9 +31,9 @@ type Driver struct {
 	// stopAdopting ends the search for sagas of nodes that die; nil if there is none.
 	stopAdopting    context.CancelFunc
 	closing, closed bool
-	// refused is why this process could not go on with sagas that have not ended.
+	// refused is why this process could not continue sagas that have not ended.
 	refused map[string]error
-	// idle has Life.held of this node's sagas that have stopped without an end.
+	// idle has Life.ownedAt of this node's sagas that have stopped without an end.
 	idle map[string]time.Time
 	// releasing is the lock of releaseIdle.
 	releasing chan struct{}
@@ -43,30 +43,30 @@ type Driver struct {
 	work sync.WaitGroup
 }
 
-// Life is that of a saga in this process.
+// Life is a claim: the state of a saga while this process runs it.
 type Life struct {
 	// Undo is closed when the saga is to be undone from where it is, because of Cause.
 	Undo  chan struct{}
 	Cause *machine.Failure
 	stop  context.CancelFunc
 	done  chan struct{}
-	// unlogged: nobody could go on with it.
+	// unlogged: nobody could continue it.
 	unlogged bool
-	// missed: Recover has found the saga claimed. Whoever has claimed it may not go on with it.
+	// missed: Recover has found the saga claimed. Whoever has claimed it may not continue it.
 	missed bool
-	// held is the Instance.Updated with which this node got the saga; zero if it has not.
-	held time.Time
+	// ownedAt is the Instance.Updated with which this node got the saga; zero if it has not.
+	ownedAt time.Time
 	// released: TakeUp found that no node runs it.
 	released bool
-	// full: its transaction takes no more branches.
-	full atomic.Bool
+	// atMaxBranches: its transaction takes no more branches.
+	atMaxBranches atomic.Bool
 	// err is why the saga has stopped without an end.
 	err error
 }
 
 // New returns a Driver.
 func New(ctx context.Context, cfg Config) (*Driver, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
 	d := &Driver{Config: cfg, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{},
@@ -75,7 +75,7 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 		store.AdoptExcept(d.hasRefused)
 	}
 	d.rows.Store(uint64(rand.Uint32())) // apart from other drivers
-	// A driver that has just ended may have given ids of this millisecond to rows of the sagas that this one goes on with.
+	// A driver that has just ended may have given ids of this millisecond to rows of the sagas that this one continues.
 	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
 		if !Sleep(ctx, 100*time.Microsecond) {
 			return nil, context.Cause(ctx)
@@ -131,7 +131,7 @@ func (d *Driver) isClosing() bool {
 	return d.closing
 }
 
-// Closed tells whether the driver has closed.
+// Closed reports whether the driver has closed.
 func (d *Driver) Closed() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -147,7 +147,7 @@ func (d *Driver) Background(f func()) {
 	}
 }
 
-// Unmarshal decodes JSON for code of the application, as Config.FloatNumbers says.
+// Unmarshal decodes JSON for application code, as Config.FloatNumbers says.
 func (d *Driver) Unmarshal(data []byte, into any) error {
 	if d.FloatNumbers {
 		return exactjson.UnmarshalFloats(data, into)
@@ -243,7 +243,7 @@ func (d *Driver) unclaim(id string) *Life {
 	return l
 }
 
-// Explain adds to an ErrRunning why this process could not go on with the saga itself, if it has tried.
+// Explain adds to an ErrRunning why this process could not continue the saga itself, if it has tried.
 func (d *Driver) Explain(id string, err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -253,15 +253,14 @@ func (d *Driver) Explain(id string, err error) error {
 	return err
 }
 
-// Life returns that of a saga that is claimed, or nil.
+// Life returns the claim of a saga, or nil.
 func (d *Driver) Life(id string) *Life {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.running[id]
 }
 
-// UndoRunning makes a saga that this process runs undo itself. It tells whether there
-// is one.
+// UndoRunning makes a saga that this process runs undo itself. It reports whether there is one.
 func (d *Driver) UndoRunning(id string, cause *machine.Failure) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -288,11 +287,10 @@ func (d *Driver) Ended(ctx context.Context, id string) error {
 	}
 }
 
-// Saga is an instance as it stands.
+// Saga is the state of one saga.
 type Saga struct {
 	ID, Machine, BusinessKey string
-	// Status is how its way forward ended, Compensation how undoing it did; empty
-	// if nothing was to be undone.
+	// Status is the outcome of its steps, and Compensation that of undoing them; empty if nothing was to be undone.
 	Status, Compensation machine.Status
 	// Failure is the error that ended it, or nil.
 	Failure *machine.Failure
@@ -324,7 +322,7 @@ type Run struct {
 	err     error
 }
 
-// Wait returns the saga once it has ended. If ctx ends first, the saga goes on.
+// Wait returns the saga once it has ended. If ctx ends first, the saga continues.
 func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 	select {
 	case <-r.done:
@@ -334,9 +332,8 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 	}
 }
 
-// Run drives a claimed saga in a goroutine of its own: run takes it to its end, and
-// shown is then how it stands. If unanswered is not nil, the first write was not
-// answered, and the log tells whether there is anything to run.
+// Run calls run in a new goroutine to drive a claimed saga to its end, and then shown for its state. If unanswered is
+// not nil, the outcome of the first write is unknown, and run is called only if the saga is in the log.
 func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, shown func() *Saga) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
 	life := d.Life(id)
@@ -345,14 +342,14 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 	d.mu.Unlock()
 	go func() {
 		defer close(r.done)
-		defer func() { d.leave(id, r.err) }()
-		if r.err = d.Log().begun(ctx, id, unanswered); r.err == nil {
+		defer func() { d.endClaim(id, r.err) }()
+		if r.err = d.Log().confirmInsert(ctx, id, unanswered); r.err == nil {
 			r.err = run()
 		}
 		if r.err != nil && !errors.Is(r.err, ErrChanged) {
 			r.err = fmt.Errorf("saga %s: %w", id, r.err)
 		}
-		if errors.Is(r.err, ErrClosed) && !d.isClosing() { // comeBack has stopped it
+		if errors.Is(r.err, ErrClosed) && !d.isClosing() { // rejoin has stopped it
 			r.err = fmt.Errorf("saga %s: %w", id, sagalog.ErrFenced)
 		}
 		life.err, r.saga = r.err, shown()
@@ -367,7 +364,7 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 	if b.Empty() {
 		return nil
 	}
-	d.hold(b.Instance())
+	d.markOwned(b.Instance())
 	err := d.Store.Write(ctx, b)
 	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)

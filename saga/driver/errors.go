@@ -18,16 +18,14 @@ import (
 var (
 	// ErrRunning: the instance is running, here or in another process.
 	ErrRunning = errors.New("the saga is running")
-	// ErrClosed: the engine is closing. What it was running is gone on with when
-	// an engine recovers it.
+	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = errors.New("the saga engine is closed")
 	// ErrNoService: a state names a service that this engine does not have.
 	ErrNoService = errors.New("no such service")
-	// ErrFault: the machine itself is at fault, such as an expression that cannot
-	// be evaluated. The instance has ended; its log tells how.
+	// ErrFault: the state machine has a mistake, such as an expression that cannot be evaluated. The saga has ended.
 	ErrFault = errors.New("the state machine has a mistake")
-	// ErrChanged: the function does not do what the log of the saga says that it
-	// did. The error is a *ChangedError. The saga stays where it is.
+	// ErrChanged: the code does not match the saga's log. The saga stays where it is. For a saga in code the error is a
+	// *ChangedError.
 	ErrChanged = errors.New("the code of the saga has changed")
 	// ErrNotRegistered: this engine does not have the code of the saga, or not in
 	// its version.
@@ -107,7 +105,8 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 	return javaerror.Fit(f, maxFailure)
 }
 
-// SaysNotSent is for functions of this process: one was reached, whatever it did not reach itself, unless its error says otherwise.
+// SaysNotSent reports whether err is an Exception with NotSent. Nothing else proves that a local function did nothing:
+// it may have done some work before a connection of its own failed.
 func SaysNotSent(err error) bool {
 	var e *Exception
 	return errors.As(err, &e) && e.NotSent

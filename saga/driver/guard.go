@@ -24,7 +24,7 @@ func Go[T any](results chan<- T, broken T, call func() T) {
 	}()
 }
 
-// Protect runs code of the application, whose panic is an error: what names the code.
+// Protect runs application code, whose panic is an error: what names the code.
 func (d *Driver) Protect(id, what string, run func() error) (err error) {
 	defer func() {
 		if v := recover(); v != nil {
@@ -35,8 +35,7 @@ func (d *Driver) Protect(id, what string, run func() error) (err error) {
 	return run()
 }
 
-// Guard calls something of the application: with its Call in the context, with
-// InvokeTimeout, and safe from panics.
+// Guard calls application code: with its Call in the context, with InvokeTimeout, and safe from panics.
 func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ctx context.Context) error) error {
 	if t.Closed() { // Close may have returned
 		return ErrClosed

@@ -10,22 +10,22 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// hold notes that the log has a claimed saga as this node's to run.
-func (d *Driver) hold(i *machine.Instance) {
+// markOwned notes that the log has a claimed saga as this node's to run.
+func (d *Driver) markOwned(i *machine.Instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l := d.running[i.ID]; l != nil { // nested sagas have no claim of their own
-		l.held = i.Updated
+		l.ownedAt = i.Updated
 		delete(d.idle, i.ID)
 	}
 }
 
-// leave ends a claim after the saga's last call has returned. If err has stopped the saga, the driver either looks for
-// it again later or releases it to other nodes.
-func (d *Driver) leave(id string, err error) {
+// endClaim ends a claim after the saga's last call has returned. If err has stopped the saga, the driver either looks
+// for it again later or releases it to other nodes.
+func (d *Driver) endClaim(id string, err error) {
 	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed)
 	d.mu.Lock()
-	held := d.running[id].held
+	held := d.running[id].ownedAt
 	stopped := err != nil && !held.IsZero() && !errors.Is(err, ErrFault) && !errors.Is(err, sagalog.ErrTaken) &&
 		!errors.Is(err, sagalog.ErrNotFound)
 	if stopped {
@@ -43,7 +43,7 @@ func (d *Driver) leave(id string, err error) {
 		d.releaseIdle()
 	}
 	if l := d.unclaim(id); transient || err != nil && l.missed {
-		d.stranded.Store(true)
+		d.needsRescan.Store(true)
 	}
 }
 
@@ -80,7 +80,7 @@ func (d *Driver) releaseIdle() {
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
 	if err := store.Release(ctx, batch); err != nil {
-		d.stranded.Store(true) // the next search finds and declines them; after Close the node's lease expires
+		d.needsRescan.Store(true) // the next search finds and declines them; after Close the node's lease expires
 		d.Logger.Warn("saga: sagas could not be released; other nodes get them later", "sagas", len(batch), "error", err)
 	}
 }

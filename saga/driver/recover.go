@@ -12,23 +12,23 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Resume takes up a claimed saga from its log. Without a Run there was nothing to do,
-// or it has failed, and the claim ends.
+// Resume resumes a claimed saga from its log. Without a Run there was nothing to do, or it has failed, and the claim
+// ends.
 type Resume func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error)
 
-// Undoable tells whether a saga may be undone that stands like this.
+// Undoable reports whether a saga in this state may be undone.
 type Undoable func(*machine.Instance) bool
 
-// Always is for who wants a saga undone however it has ended.
+// Always is the Undoable of an explicit rollback.
 func Always(*machine.Instance) bool { return true }
 
-// UnlessSucceeded is for a coordinator whose time-out is over: it may not have heard that the saga has succeeded, which others have.
+// UnlessSucceeded is the Undoable of a time-out: the coordinator may have missed a success that the caller has already
+// seen.
 func UnlessSucceeded(i *machine.Instance) bool {
 	return i.Live || i.Status != machine.Succeeded || i.Compensation != ""
 }
 
-// TakeUp takes up a saga that is not running and returns how it ends. If ctx ends first,
-// it goes on.
+// TakeUp resumes a saga that is not running and returns how it ends. If ctx ends first, it continues.
 func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, error) {
 	life, err := d.Claim(ctx, id)
 	if err != nil {
@@ -39,13 +39,13 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		err = d.checkReleased(ctx, log.Instance)
 	}
 	if err != nil {
-		d.leave(id, err)
+		d.endClaim(id, err)
 		return nil, err
 	}
 	return inBackground(id, func() (*Saga, error) {
 		r, saga, err := resume(life, log, definition)
 		if r == nil {
-			d.leave(id, err)
+			d.endClaim(id, err)
 			return saga, d.Explain(id, err)
 		}
 		<-r.done
@@ -53,7 +53,7 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 	}).Wait(ctx)
 }
 
-// inBackground does what may last, such as a write to a log that fails, for somebody who may give up waiting.
+// inBackground runs f in a goroutine, so that its caller can stop waiting, for example during an outage of the log.
 func inBackground(id string, f func() (*Saga, error)) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
 	go func() {
@@ -63,8 +63,8 @@ func inBackground(id string, f func() (*Saga, error)) *Run {
 	return r
 }
 
-// Recover goes on with all sagas that this node was running when it stopped, and with
-// those of nodes that have died, in parallel, and looks for more of them from then on.
+// Recover continues all sagas that this node was running when it stopped, and with those of nodes that have died, in
+// parallel, and looks for more of them from then on.
 func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	d.mu.Lock()
 	clear(d.refused) // the engine may have got more code since
@@ -76,14 +76,14 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 		if own, ofOwn = d.Store.Interrupted(ctx); ofOwn == nil {
 			ofOwn = d.recoverAll(ctx, own, resume)
 		} else {
-			d.stranded.Store(true)
+			d.needsRescan.Store(true)
 		}
 	})
 	all.Go(func() { // takes a while if there are any
 		if adopted, ofDead = d.Store.Adopt(ctx); ofDead != nil {
-			d.stranded.Store(true)
+			d.needsRescan.Store(true)
 		}
-		d.adoptFromNowOn(context.WithoutCancel(ctx), resume)
+		d.startAdopting(context.WithoutCancel(ctx), resume)
 		ofDead = errors.Join(ofDead, d.recoverAll(ctx, adopted, resume))
 	})
 	all.Wait()
@@ -116,27 +116,27 @@ func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume
 		return nil
 	}
 	life, err := d.Claim(ctx, id)
-	if errors.Is(err, ErrRunning) { // it has begun since the log was read, or somebody looks whether to take it up
-		d.miss(id)
+	if errors.Is(err, ErrRunning) { // it has begun since the log was read, or somebody looks whether to resume it
+		d.markMissed(id)
 		return nil
 	}
 	if err != nil {
 		d.decline(log.Instance)
 		return err
 	}
-	d.hold(log.Instance)
+	d.markOwned(log.Instance)
 	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverClaimed(life, log, resume) }).Wait(ctx)
 	return err
 }
 
-// miss has the driver look for a claimed saga again if it is left without an end.
-func (d *Driver) miss(id string) {
+// markMissed has the driver look for a claimed saga again if it is left without an end.
+func (d *Driver) markMissed(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l := d.running[id]; l != nil {
 		l.missed = true
 	} else {
-		d.stranded.Store(true)
+		d.needsRescan.Store(true)
 	}
 }
 
@@ -153,7 +153,7 @@ func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume R
 		r, _, err = resume(life, log, definition)
 	}
 	if r == nil {
-		d.leave(id, err)
+		d.endClaim(id, err)
 		if errors.Is(err, sagalog.ErrTaken) {
 			return nil
 		}
@@ -170,8 +170,9 @@ func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume R
 	return r.err
 }
 
-// comeBack begins anew after another node has taken this one for dead, and has taken over from it.
-func (d *Driver) comeBack(ctx context.Context) error {
+// rejoin stops the logged sagas and begins a new epoch, after another node has considered this one dead and fenced it
+// off.
+func (d *Driver) rejoin(ctx context.Context) error {
 	store, ok := d.Store.(sagalog.Returning)
 	if !ok {
 		return sagalog.ErrFenced
@@ -190,10 +191,10 @@ func (d *Driver) comeBack(ctx context.Context) error {
 	return err
 }
 
-// adoptEvery is how often a driver looks for sagas of nodes that have died.
-const adoptEvery = 5 * time.Second
+// adoptInterval is how often a driver looks for sagas of nodes that have died.
+const adoptInterval = 5 * time.Second
 
-func (d *Driver) adoptFromNowOn(ctx context.Context, resume Resume) {
+func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.stopAdopting != nil || d.closing {
@@ -201,23 +202,23 @@ func (d *Driver) adoptFromNowOn(ctx context.Context, resume Resume) {
 	}
 	ctx, d.stopAdopting = context.WithCancel(ctx)
 	d.work.Go(func() {
-		for Sleep(ctx, adoptEvery) {
+		for Sleep(ctx, adoptInterval) {
 			logs, err := d.Store.Adopt(ctx)
-			if err == nil && d.stranded.CompareAndSwap(true, false) {
+			if err == nil && d.needsRescan.CompareAndSwap(true, false) {
 				var own []*machine.Log
 				own, err = d.Store.Interrupted(ctx)
 				logs = append(logs, own...) // a saga that is in both is claimed once
 			}
 			if errors.Is(err, sagalog.ErrFenced) {
-				if err = d.comeBack(ctx); errors.Is(err, sagalog.ErrFenced) {
+				if err = d.rejoin(ctx); errors.Is(err, sagalog.ErrFenced) {
 					d.Logger.Error("saga: this engine can run nothing any more; start it again", "error", err)
 					return
 				}
 				logs = nil
-				d.stranded.Store(true)
+				d.needsRescan.Store(true)
 			}
 			if err != nil && ctx.Err() == nil {
-				d.stranded.Store(true)
+				d.needsRescan.Store(true)
 				d.Logger.Warn("saga: interrupted sagas could not be continued", "error", err)
 			}
 			if len(logs) == 0 {

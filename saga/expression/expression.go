@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// Kind tells what an Expression does.
+// Kind says what an Expression does.
 type Kind uint8
 
 // The kinds of expressions.

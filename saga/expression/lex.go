@@ -69,7 +69,7 @@ func lex(source string, groovy bool) ([]token, error) {
 	}
 }
 
-// space skips blanks and, in a script, comments. It tells whether a line ended.
+// space skips blanks and, in a script, comments. It reports whether a line ended.
 func (l *lexer) space() (line bool, err error) {
 	for l.at < len(l.source) {
 		rest := l.source[l.at:]

@@ -126,7 +126,7 @@ func ofObject(m map[string]any) map[string]call {
 }
 
 func ofNumber(v any) map[string]call {
-	whole := call{0, 0, func([]any) (any, error) { return toWhole(v) }}
+	whole := call{0, 0, func([]any) (any, error) { return toInteger(v) }}
 	broken := call{0, 0, func([]any) (any, error) { return toFloat(v) }}
 	with := func(operator func(a []any) (any, error)) call { // of java.math.BigDecimal
 		return call{1, 1, func(a []any) (any, error) { return operator([]any{v, a[0]}) }}
@@ -149,10 +149,10 @@ var statics = map[string]func(a []any) (any, error){
 	"Math.abs":             absolute,
 	"Math.floor":           rounded(false),
 	"Math.ceil":            rounded(true),
-	"Integer.parseInt":     parseWhole,
-	"Integer.valueOf":      parseWhole,
-	"Long.parseLong":       parseWhole,
-	"Long.valueOf":         parseWhole,
+	"Integer.parseInt":     parseInteger,
+	"Integer.valueOf":      parseInteger,
+	"Long.parseLong":       parseInteger,
+	"Long.valueOf":         parseInteger,
 	"Double.parseDouble":   parseFloat,
 	"Double.valueOf":       parseFloat,
 	"Boolean.parseBoolean": func(a []any) (any, error) { return len(a) == 1 && strings.EqualFold(Text(a[0]), "true"), nil },
@@ -193,7 +193,7 @@ func absolute(a []any) (any, error) {
 	})(a)
 }
 
-func parseWhole(a []any) (any, error) {
+func parseInteger(a []any) (any, error) {
 	return one(func(v any) (any, error) {
 		n, err := strconv.ParseInt(Text(v), 10, 64)
 		if err != nil {

@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// nonFinite is the error of exact arithmetic where floating point has NaN or an infinity. The evaluation goes on with
+// nonFinite is the error of exact arithmetic where floating point has NaN or an infinity. The evaluation continues
 // value, and fails with the error only if its result is not finite either.
 type nonFinite struct {
 	error
@@ -17,7 +17,7 @@ type nonFinite struct {
 func orFloat(op func(a []any) (any, error), float func(x, y float64) float64) func(a []any) (any, error) {
 	return func(a []any) (any, error) {
 		v, err := op(a)
-		if err == nil || isWhole(a[0]) && isWhole(a[1]) {
+		if err == nil || isInteger(a[0]) && isInteger(a[1]) {
 			return v, err
 		}
 		return nil, withFloat(err, a, float)

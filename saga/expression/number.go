@@ -31,14 +31,14 @@ func isNumber(v any) bool {
 	return false
 }
 
-func isWhole(v any) bool {
+func isInteger(v any) bool {
 	n, isText := v.(json.Number)
 	_, isInt := v.(int64)
 	return isInt || isText && !strings.ContainsAny(n.String(), ".eE")
 }
 
-// written is a number as text.
-func written(v any) string {
+// numberText is a number as text.
+func numberText(v any) string {
 	switch v := v.(type) {
 	case int64:
 		return strconv.FormatInt(v, 10)
@@ -52,7 +52,7 @@ func written(v any) string {
 
 // exact returns the value of a number.
 func exact(v any) (*big.Rat, error) {
-	text := written(v)
+	text := numberText(v)
 	digits, exponent, _ := strings.Cut(strings.ToLower(text), "e")
 	power, err := strconv.Atoi("0" + strings.TrimLeft(exponent, "+-"))
 	if err != nil || power > maxDigits || len(digits) > maxDigits {
@@ -81,7 +81,7 @@ func result(r *big.Rat, whole bool) (any, error) {
 // roundedDigits is how many digits a float64 has at least that was rounded.
 const roundedDigits = 16
 
-// wasRounded tells whether a number is probably the result of a rounding.
+// wasRounded reports whether a number is probably the result of a rounding.
 func wasRounded(v any) bool {
 	f, ok := v.(float64)
 	if !ok {
@@ -91,16 +91,16 @@ func wasRounded(v any) bool {
 	return len(strings.TrimPrefix(mantissa, "-")) > roundedDigits // and the point
 }
 
-// settle returns the shorter one of an exact result and that of float64s, if an operand was
+// shorterResult returns the shorter one of an exact result and that of float64s, if an operand was
 // rounded.
-func settle(exact any, a []any, of func(x, y float64) float64) any {
+func shorterResult(exact any, a []any, of func(x, y float64) float64) any {
 	if !wasRounded(a[0]) && !wasRounded(a[1]) {
 		return exact
 	}
 	x, _ := toFloat(a[0])
 	y, _ := toFloat(a[1])
 	f := of(x, y)
-	if math.IsInf(f, 0) || len(written(f)) >= len(written(exact)) {
+	if math.IsInf(f, 0) || len(numberText(f)) >= len(numberText(exact)) {
 		return exact
 	}
 	return f
@@ -121,11 +121,11 @@ func arithmetic(sign string, whole func(a, b int64) (int64, bool), of func(z, a,
 		if err != nil {
 			return nil, withFloat(err, a, float)
 		}
-		v, err := result(of(x, x, y), isWhole(a[0]) && isWhole(a[1]))
+		v, err := result(of(x, x, y), isInteger(a[0]) && isInteger(a[1]))
 		if err != nil {
 			return nil, err
 		}
-		return settle(v, a, float), nil
+		return shorterResult(v, a, float), nil
 	}
 }
 
@@ -153,7 +153,7 @@ var (
 // divide drops the fraction if both numbers are whole. Else it has the digits of a
 // float64, and a division by zero is infinite, as in Java.
 func divide(a []any) (any, error) {
-	whole := isWhole(a[0]) && isWhole(a[1])
+	whole := isInteger(a[0]) && isInteger(a[1])
 	x, y, err := operands(a, "/")
 	switch {
 	case err != nil:
@@ -168,7 +168,7 @@ func divide(a []any) (any, error) {
 		return result(truncated(x), true)
 	}
 	f, _ := x.Float64()
-	return settle(f, a, divideFloats), nil
+	return shorterResult(f, a, divideFloats), nil
 }
 
 func divideFloats(x, y float64) float64 { return x / y }
@@ -184,11 +184,11 @@ func quotient(a []any) (any, error) {
 	if y.Sign() == 0 {
 		return nil, zero(a[0])
 	}
-	digitsX, placesX := extent(x)
-	digitsY, placesY := extent(y)
+	digitsX, placesX := countDigits(x)
+	digitsY, placesY := countDigits(y)
 	x.Quo(x, y)
 	if _, ends := x.FloatPrec(); !ends {
-		digits, _ := extent(new(big.Rat).SetInt(truncated(x).Num()))
+		digits, _ := countDigits(new(big.Rat).SetInt(truncated(x).Num()))
 		if x.Num().CmpAbs(x.Denom()) < 0 {
 			digits = -leadingZeros(x)
 		}
@@ -201,11 +201,11 @@ func quotient(a []any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return settle(v, a, divideFloats), nil
+	return shorterResult(v, a, divideFloats), nil
 }
 
-// extent counts the digits of a number whose decimals end, and those behind the point.
-func extent(r *big.Rat) (digits, places int) {
+// countDigits counts the digits of a number whose decimals end, and those behind the point.
+func countDigits(r *big.Rat) (digits, places int) {
 	places, _ = r.FloatPrec()
 	text := strings.TrimLeft(strings.Replace(strings.TrimPrefix(r.FloatString(places), "-"), ".", "", 1), "0")
 	return max(len(text), 1), places
@@ -232,7 +232,7 @@ func remainder(a []any) (any, error) {
 		return nil, zero(a[0])
 	}
 	times := truncated(new(big.Rat).Quo(x, y))
-	return result(x.Sub(x, times.Mul(times, y)), isWhole(a[0]) && isWhole(a[1]))
+	return result(x.Sub(x, times.Mul(times, y)), isInteger(a[0]) && isInteger(a[1]))
 }
 
 func truncated(r *big.Rat) *big.Rat { return new(big.Rat).SetInt(new(big.Int).Quo(r.Num(), r.Denom())) }
@@ -243,7 +243,7 @@ func power(a []any) (any, error) {
 	if err != nil {
 		return nil, withFloat(err, a, math.Pow)
 	}
-	if isWhole(a[0]) && isWhole(a[1]) && y.Sign() >= 0 {
+	if isInteger(a[0]) && isInteger(a[1]) && y.Sign() >= 0 {
 		if !y.Num().IsInt64() || int64(x.Num().BitLen())*y.Num().Int64() > 4*maxDigits {
 			return nil, withFloat(errors.New("the result of ^ is too large"), a, math.Pow)
 		}
@@ -258,11 +258,11 @@ func power(a []any) (any, error) {
 	return f, nil
 }
 
-// wholePower is Spring's ^: that of whole numbers is whole, so that 2 ^ -1 is 0.
-func wholePower(a []any) (any, error) {
+// integerPower is Spring's ^: that of whole numbers is whole, so that 2 ^ -1 is 0.
+func integerPower(a []any) (any, error) {
 	v, err := power(a)
 	f, isFloat := v.(float64)
-	if err != nil || !isFloat || !isWhole(a[0]) || !isWhole(a[1]) {
+	if err != nil || !isFloat || !isInteger(a[0]) || !isInteger(a[1]) {
 		return v, err
 	}
 	return int64(f), nil
@@ -293,8 +293,8 @@ func rounded(up bool) func(a []any) (any, error) {
 	})
 }
 
-// toWhole drops the fraction of a number.
-func toWhole(v any) (any, error) {
+// toInteger drops the fraction of a number.
+func toInteger(v any) (any, error) {
 	r, err := exact(v)
 	if err != nil {
 		return nil, err
@@ -302,4 +302,4 @@ func toWhole(v any) (any, error) {
 	return result(truncated(r), true)
 }
 
-func toFloat(v any) (float64, error) { return strconv.ParseFloat(written(v), 64) }
+func toFloat(v any) (float64, error) { return strconv.ParseFloat(numberText(v), 64) }

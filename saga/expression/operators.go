@@ -25,7 +25,7 @@ var springLevels = [][]operator{
 	comparisons,
 	sums,
 	{{"*", "", multiply}, {"/", "div", orFloat(divide, divideFloats)}, {"%", "mod", orFloat(remainder, math.Mod)}},
-	{{"^", "", wholePower}},
+	{{"^", "", integerPower}},
 }
 
 // groovyLevels are those of scripts.
@@ -148,7 +148,7 @@ func compareNumbers(a, b any) int {
 		y, _ := toFloat(b)
 		return cmp.Compare(x, y)
 	}
-	return exactjson.Compare(json.Number(written(a)), json.Number(written(b)))
+	return exactjson.Compare(json.Number(numberText(a)), json.Number(numberText(b)))
 }
 
 func comparison(holds func(order int) bool) func(a []any) (any, error) {

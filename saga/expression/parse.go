@@ -35,7 +35,8 @@ func apply(name string, f func(a []any) (any, error), arguments ...node) node {
 	}
 }
 
-// lookUp is apply for an f that does not go through the list or map which is its first argument, and so is not charged for its size.
+// lookUp is apply for an f that does not go through the list or map which is its first argument, and so is not charged
+// for its size.
 func lookUp(name string, f func(a []any) (any, error), arguments ...node) node {
 	f = valueOrText(name, f)
 	return func(s *scope) (any, error) {
@@ -107,7 +108,7 @@ func (p *parser) is(signs ...string) bool {
 	return false
 }
 
-// word tells whether the next token is one of SpEL's words for an operator.
+// word reports whether the next token is one of SpEL's words for an operator.
 func (p *parser) word(word string) bool {
 	token := p.peek()
 	return !p.groovy && token.kind == name && strings.EqualFold(token.text, word)
@@ -163,7 +164,7 @@ func (p *parser) expression() (node, error) {
 	}
 	if p.accept("?:") {
 		otherwise, err := p.expression()
-		takes := given
+		takes := isPresent
 		if p.groovy {
 			takes = truth
 		}
@@ -488,7 +489,7 @@ func (p *parser) collection(closing string) (node, error) {
 	return collect(keys, items), nil
 }
 
-// keyed tells whether a key and a colon come next.
+// keyed reports whether a key and a colon come next.
 func (p *parser) keyed() bool {
 	key := p.peek()
 	return (key.kind == name || key.kind == text) && p.tokens[p.at+1].kind == sign && p.tokens[p.at+1].text == ":"

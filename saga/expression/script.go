@@ -34,7 +34,8 @@ func ParseScript(source string) (*Script, error) {
 	return &Script{body: body}, nil
 }
 
-// UsesXOR reports whether a script has the operator ^, which is easily mistaken for the power that it is in expressions.
+// UsesXOR reports whether a script has the operator ^, which is easily mistaken for the power that it is in
+// expressions.
 func UsesXOR(source string) bool {
 	tokens, _ := lex(source, true) // ParseScript reports the error
 	return slices.ContainsFunc(tokens, func(t token) bool { return t.kind == sign && t.text == "^" })

@@ -2,8 +2,7 @@ package expression
 
 import "errors"
 
-// work is what an evaluation may still do. Selections in selections, and values that
-// are put into each other, would else grow beyond any bound.
+// work is the remaining budget of an evaluation. Without it nested selections and values could grow without bound.
 type work struct {
 	left int
 	// nonFinite is why the evaluation first came to NaN or an infinity.
@@ -37,21 +36,21 @@ func size(v any) int {
 	return 0
 }
 
-// weigh spends for all that a value holds, each time that it does.
-func (w *work) weigh(v any) error {
+// spendDeep charges the budget for everything in a value; a shared part counts each time.
+func (w *work) spendDeep(v any) error {
 	if err := w.spend(1 + size(v)); err != nil {
 		return err
 	}
 	switch v := v.(type) {
 	case []any:
 		for _, item := range v {
-			if err := w.weigh(item); err != nil {
+			if err := w.spendDeep(item); err != nil {
 				return err
 			}
 		}
 	case map[string]any:
 		for _, item := range v {
-			if err := w.weigh(item); err != nil {
+			if err := w.spendDeep(item); err != nil {
 				return err
 			}
 		}
@@ -86,10 +85,10 @@ func junction(left, right condition, or bool) node {
 	}
 }
 
-// given tells whether Spring's ?: takes a value: it is not null and no empty text.
-func given(v any) bool { return v != nil && v != "" }
+// isPresent reports whether Spring's ?: takes a value: it is not null and no empty text.
+func isPresent(v any) bool { return v != nil && v != "" }
 
-// elvis is the first value unless ?: does not take that.
+// elvis is the first value unless ?: does not accept that.
 func elvis(first, otherwise node, takes func(any) bool) node {
 	return func(s *scope) (any, error) {
 		v, err := first(s)
@@ -164,7 +163,7 @@ func collect(keys []string, items []node) node {
 		for i, item := range items {
 			v, err := item(s)
 			if err == nil {
-				err = s.work.weigh(v)
+				err = s.work.spendDeep(v)
 			}
 			if err != nil {
 				return nil, err

@@ -74,7 +74,7 @@ func Text(v any) string {
 	case string:
 		return v
 	case int64, json.Number:
-		return written(v)
+		return numberText(v)
 	case float64:
 		s := strconv.FormatFloat(v, 'f', -1, 64)
 		if !strings.Contains(s, ".") {

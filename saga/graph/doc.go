@@ -1,7 +1,3 @@
-// Package graph draws state machines.
-//
-// Job: a definition as SVG, its states in layers from the start down, and if the
-// runs of an instance are given, how far it came.
-// Owner: cmd/qiao writes the pictures to files.
-// It must not know: files, the log, how a machine runs.
+// Package graph draws a state machine as SVG, in layers from its start state down, optionally with the progress of one
+// saga.
 package graph

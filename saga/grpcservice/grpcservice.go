@@ -1,11 +1,8 @@
-// Package grpcservice calls the services of sagas over gRPC, without code
-// generated for them.
+// Package grpcservice lets state machines call unary gRPC methods, without generated code.
 //
-// Job: a state's call as a unary RPC, its answer as the result or as an error that
-// Catch and Retry can name.
-// Owner: the application puts an Invoker into saga.Config.Invokers, under the
-// ServiceType that its machines use.
-// It must not know: states, instances, the log.
+// Put the [Invoker] from [New] into saga.Config.Invokers, under the ServiceType that your states use. A failed call
+// becomes an error that Catch and Retry can name. Calls may be repeated, so services must deduplicate them by
+// [MetadataKey].
 package grpcservice
 
 import (
@@ -56,9 +53,9 @@ type Config struct {
 	Descriptors *descriptorpb.FileDescriptorSet
 }
 
-// Invoker calls services over gRPC. ServiceMethod is the name of a unary method.
-// The first Input is the request, in protobuf's JSON form; the result is the response in
-// the same form, except that integers of 64 bits are numbers, not texts. An error's class is "gRPC NotFound", and so on.
+// Invoker calls services over gRPC. ServiceMethod is the name of a unary method. The first Input is the request, in
+// protobuf's JSON form; the result is the response in the same form, except that integers of 64 bits are numbers, not
+// texts. An error's class is "gRPC NotFound", and so on.
 type Invoker struct {
 	connections map[string]grpc.ClientConnInterface
 	files       *protoregistry.Files
@@ -122,7 +119,7 @@ func (i *Invoker) callProto(ctx context.Context, c grpc.ClientConnInterface, met
 	}
 	var reached peer.Peer
 	if err := c.Invoke(ctx, method, proto.Message(in), proto.Message(out), grpc.Peer(&reached)); err != nil {
-		return nil, refusal(method, err, reached)
+		return nil, statusError(method, err, reached)
 	}
 	answer, err := (protojson.MarshalOptions{Resolver: types, EmitDefaultValues: true}).Marshal(out)
 	if err != nil {
@@ -139,7 +136,7 @@ func callJSON(ctx context.Context, c grpc.ClientConnInterface, method string, te
 	var answer []byte
 	var reached peer.Peer
 	if err := c.Invoke(ctx, method, text, &answer, grpc.ForceCodec(jsonCodec{}), grpc.Peer(&reached)); err != nil {
-		return nil, refusal(method, err, reached)
+		return nil, statusError(method, err, reached)
 	}
 	return plain(method, answer)
 }
@@ -176,9 +173,9 @@ func withCall(ctx context.Context, c saga.Call) context.Context {
 	return metadata.NewOutgoingContext(ctx, md)
 }
 
-// refusal is the error of a call that failed. A service that was reached may hand on the error of one that it could not reach
-// itself.
-func refusal(method string, err error, reached peer.Peer) error {
+// statusError is the error of a call that failed. A service that was reached may hand on the error of one that it could
+// not reach itself.
+func statusError(method string, err error, reached peer.Peer) error {
 	s := status.Convert(err)
 	e := &saga.Exception{Class: "gRPC " + s.Code().String(), Also: []string{"io.grpc.StatusRuntimeException"}, Message: method + ": " + s.Message(), Cause: err}
 	switch s.Code() {

@@ -28,7 +28,7 @@ const (
 
 var words = map[Kind]string{Step: "step", Child: "saga", Timer: "timer", Wait: "wait for signal"}
 
-// Place is something that a function does.
+// Place identifies an action of a saga's function.
 type Place struct {
 	Path string
 	Kind Kind
@@ -150,7 +150,7 @@ func New(rows []*machine.Row) *History {
 	return h
 }
 
-// Add takes a row in that was written now.
+// Add adds a row that was just written.
 func (h *History) Add(r *machine.Row) {
 	h.rows = append(h.rows, r)
 	if Kind(r.Type) == Signal {
@@ -167,8 +167,7 @@ func (h *History) Add(r *machine.Row) {
 // Rows are all rows, in the order of their start.
 func (h *History) Rows() []*machine.Row { return h.rows }
 
-// Began takes in a row of a new place, that was written now. One that has ended
-// with that is the next of the results.
+// Began adds the row of a new action that was just written. If it is already finished, it is the next result.
 func (h *History) Began(r *machine.Row) {
 	h.Add(r)
 	h.visited[r] = true
@@ -194,10 +193,10 @@ func (h *History) Visit(p Place) (*machine.Row, error) {
 	return r, nil
 }
 
-// Has tells whether the log has a row at a path.
+// Has reports whether the log has a row at a path.
 func (h *History) Has(path string) bool { return h.at[path] != nil }
 
-// Behind: the function has not yet done all that the log says.
+// Behind reports whether the replay has not reached the end of the log.
 func (h *History) Behind() bool { return len(h.ends) > 0 || h.unvisited > 0 }
 
 // ahead returns the next row that a replay should come to.

@@ -1,10 +1,8 @@
-// Package httpservice calls the services of sagas over HTTP.
+// Package httpservice lets state machines call HTTP services with JSON bodies.
 //
-// Job: a state's call as a request with a JSON body, the answer as its result or
-// as an error that Catch and Retry can name.
-// Owner: the application puts an Invoker into saga.Config.Invokers, under the
-// ServiceType that its machines use.
-// It must not know: states, instances, the log.
+// Put the [Invoker] from [New] into saga.Config.Invokers, under the ServiceType that your states use. A response other
+// than 2xx becomes an error that Catch and Retry can name. Requests may be repeated, so services must deduplicate them
+// by [HeaderKey].
 package httpservice
 
 import (
@@ -95,8 +93,8 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	request = request.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }}))
 	response, err := i.cfg.Client.Do(request)
 	if err != nil && sent.Load() {
-		// net/http repeats a request with our key whose connection has broken, and follows redirects: that the last attempt has
-		// reached nobody says nothing of the first.
+		// net/http repeats a request with our key whose connection has broken, and follows redirects: that the last
+		// attempt has reached nobody says nothing of the first.
 		e := &saga.Exception{Class: "java.io.IOException", Message: err.Error(), NoAnswer: true, Cause: err}
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
 			e.Class, e.Also = "java.net.SocketTimeoutException", []string{e.Class}
@@ -110,7 +108,7 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	body, err := io.ReadAll(io.LimitReader(response.Body, i.cfg.MaxBody+1))
 	switch {
 	case response.StatusCode/100 != 2: // however long it is, or wherever it ends
-		return nil, refusal(request, response, body)
+		return nil, statusError(request, response, body)
 	case err != nil:
 		return nil, &saga.Exception{Class: "java.io.IOException", Message: "read the answer: " + err.Error(), NoAnswer: true, Cause: err}
 	case int64(len(body)) > i.cfg.MaxBody:
@@ -122,8 +120,8 @@ func (i *Invoker) Invoke(ctx context.Context, r saga.Request) (any, error) {
 	return result(response, body)
 }
 
-// checkRedirect keeps net/http from following a redirect with a GET where the service was to do something: the page that it finds,
-// such as a login, would count as success. 303 says that the work is done, and where its result is.
+// checkRedirect keeps net/http from following a redirect with a GET where the service was to do something: the page
+// that it finds, such as a login, would count as success. 303 says that the work is done, and where its result is.
 func checkRedirect(r *http.Request, via []*http.Request) error {
 	switch {
 	case r.Method != via[len(via)-1].Method && r.Response.StatusCode != http.StatusSeeOther:
@@ -247,8 +245,8 @@ func decode(response *http.Response, body []byte) []byte {
 	return body
 }
 
-// refusal is the error of an answer that is no success.
-func refusal(request *http.Request, response *http.Response, body []byte) error {
+// statusError is the error of an answer that is no success.
+func statusError(request *http.Request, response *http.Response, body []byte) error {
 	code := strconv.Itoa(response.StatusCode)
 	e := &saga.Exception{Class: "HTTP " + code, Also: []string{"HTTP " + code[:1] + "xx"}}
 	body = decode(response, body)

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Decode reads what Encode or an engine of Java wrote.
+// Decode reads what Encode or a Java engine wrote.
 func Decode(b []byte) *machine.Failure {
 	if len(b) == 0 {
 		return nil
@@ -120,10 +120,10 @@ func (r *javaReader) u16() uint64 { return uint64(binary.BigEndian.Uint16(r.take
 func (r *javaReader) u32() uint64 { return uint64(binary.BigEndian.Uint32(r.take(4))) }
 func (r *javaReader) u64() uint64 { return binary.BigEndian.Uint64(r.take(8)) }
 
-func (r *javaReader) utf() string { return plainText(r.take(r.u16())) }
+func (r *javaReader) utf() string { return fromModifiedUTF8(r.take(r.u16())) }
 
-// hold gives v the next handle.
-func (r *javaReader) hold(v any) int {
+// assignHandle gives v the next handle.
+func (r *javaReader) assignHandle(v any) int {
 	r.handles = append(r.handles, v)
 	return len(r.handles) - 1
 }
@@ -149,13 +149,13 @@ func (r *javaReader) content(depth int) any {
 	case tcClassDesc:
 		return r.description(depth)
 	case tcString:
-		n := r.hold("")
+		n := r.assignHandle("")
 		s := r.utf()
 		r.handles[n] = s
 		return s
 	case tcLong:
-		n := r.hold("")
-		s := plainText(r.take(r.u64()))
+		n := r.assignHandle("")
+		s := fromModifiedUTF8(r.take(r.u64()))
 		r.handles[n] = s
 		return s
 	case tcArray:
@@ -164,12 +164,12 @@ func (r *javaReader) content(depth int) any {
 		return r.object(depth)
 	case tcEnum:
 		r.class(depth)
-		n := r.hold(nil)
+		n := r.assignHandle(nil)
 		r.handles[n] = r.content(depth + 1)
 		return r.handles[n]
 	case tcClass:
 		c := r.class(depth)
-		r.hold(c)
+		r.assignHandle(c)
 		return c
 	default:
 		r.fail("the byte %#x begins no value", tag)
@@ -186,7 +186,7 @@ func (r *javaReader) class(depth int) *javaDescription {
 func (r *javaReader) description(depth int) *javaDescription {
 	c := &javaDescription{name: r.utf()}
 	r.take(8)
-	r.hold(c)
+	r.assignHandle(c)
 	c.flags = r.u8()
 	for n := r.u16(); n > 0 && r.err == nil; n-- {
 		f := javaField{kind: r.u8(), name: r.utf()}
@@ -225,7 +225,7 @@ func (r *javaReader) annotation(depth int) {
 
 func (r *javaReader) object(depth int) any {
 	o := &javaObject{class: r.class(depth), fields: map[string]any{}}
-	r.hold(o)
+	r.assignHandle(o)
 	var classes []*javaDescription
 	for c := o.class; c != nil; c = c.above {
 		if len(classes) > maxJavaDepth {
@@ -252,7 +252,7 @@ func (r *javaReader) object(depth int) any {
 
 func (r *javaReader) array(depth int) any {
 	c := r.class(depth)
-	at := r.hold(nil)
+	at := r.assignHandle(nil)
 	kind := byte('L')
 	if c != nil && len(c.name) > 1 {
 		kind = c.name[1]
@@ -286,8 +286,8 @@ func (r *javaReader) value(kind byte, depth int) any {
 	return r.content(depth + 1)
 }
 
-// plainText undoes modified.
-func plainText(b []byte) string {
+// fromModifiedUTF8 is the inverse of toModifiedUTF8.
+func fromModifiedUTF8(b []byte) string {
 	if utf8.Valid(b) {
 		return string(b)
 	}

@@ -1,13 +1,6 @@
-// Package javaerror writes and reads errors as Java's serialization does.
+// Package javaerror converts between a machine.Failure and a serialized Java exception.
 //
-// Job: a machine.Failure as a serialized exception, and back; the class and the
-// message of any exception that Java has serialized.
-// Owner: saga/sagalog keeps errors so in Seata's tables.
-// It must not know: tables, instances.
-//
-// Seata keeps an error as a serialized Java object, and an engine of Java cannot
-// load an instance whose error is anything else. So a Failure becomes a
-// java.lang.RuntimeException: its message is that of the Failure, and its stack
-// trace lists the names that the Failure goes by, one a frame. Of what Java wrote,
-// the classes and the message are taken; no class of it is ever loaded.
+// Seata stores errors in that form, and a Java engine cannot load an instance with any other. So a Failure becomes a
+// java.lang.RuntimeException with the same message, and with one stack frame for each of its class names. From an
+// exception that Java wrote, only the class names and the message are read; no class is ever loaded.
 package javaerror

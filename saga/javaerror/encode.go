@@ -29,7 +29,7 @@ func (w *javaWriter) u64(n uint64)     { w.b = binary.BigEndian.AppendUint64(w.b
 func (w *javaWriter) utf(s string)     { w.u16(len(s)); w.b = append(w.b, s...) }
 
 func (w *javaWriter) text(s string) {
-	s = modified(s)
+	s = toModifiedUTF8(s)
 	if len(s) > 0xffff {
 		w.bytes(tcLong)
 		w.u64(uint64(len(s)))
@@ -40,8 +40,8 @@ func (w *javaWriter) text(s string) {
 	w.utf(s)
 }
 
-// modified is Java's form of UTF-8: pairs of surrogates and a long zero.
-func modified(s string) string {
+// toModifiedUTF8 encodes a text in Java's modified UTF-8, with surrogate pairs and a two-byte NUL.
+func toModifiedUTF8(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool { return r == 0 || r > 0xffff || r == utf8.RuneError }) {
 		return s
 	}

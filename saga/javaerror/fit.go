@@ -27,23 +27,23 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	if size <= limit || len(Encode(&own)) <= limit {
 		return &own
 	}
-	own.Class = firstOf(f.Class, maxName)
+	own.Class = truncate(f.Class, maxName)
 	own.Also = nil
 	for _, name := range f.Also[:min(len(f.Also), maxNames)] {
-		own.Also = append(own.Also, firstOf(name, maxName))
+		own.Also = append(own.Also, truncate(name, maxName))
 	}
 	if over := len(Encode(&own)) - limit; over > 0 {
 		note := fmt.Sprintf(" … (%d bytes in all)", len(f.Message))
-		own.Message = firstWritten(own.Message, len(modified(own.Message))-over-len(note)) + note
+		own.Message = truncateEncoded(own.Message, len(toModifiedUTF8(own.Message))-over-len(note)) + note
 	}
 	return &own
 }
 
-// firstWritten returns as much of the beginning of a text as Java's form of UTF-8 writes
+// truncateEncoded returns as much of the beginning of a text as Java's form of UTF-8 writes
 // with n bytes: some characters need more there.
-func firstWritten(text string, n int) string {
+func truncateEncoded(text string, n int) string {
 	for at, r := range text {
-		if n -= len(modified(text[at : at+utf8.RuneLen(r)])); n < 0 {
+		if n -= len(toModifiedUTF8(text[at : at+utf8.RuneLen(r)])); n < 0 {
 			return text[:at]
 		}
 	}
@@ -58,8 +58,8 @@ func valid(text string) string {
 	return string([]rune(text))
 }
 
-// firstOf returns the first n bytes of a text, or fewer to end with a whole character.
-func firstOf(text string, n int) string {
+// truncate returns the first n bytes of a text, or fewer to end with a whole character.
+func truncate(text string, n int) string {
 	if len(text) <= n {
 		return text
 	}

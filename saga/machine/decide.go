@@ -38,7 +38,7 @@ func (x *Execution) decideTask(t *task) *Failure {
 	switch {
 	case r.Failure == nil:
 		r.Status = Succeeded
-	case (s.ForUpdate || s.ForCompensation) && (r.Failure.Network != NotSent || t.doubt):
+	case (s.ForUpdate || s.ForCompensation) && (r.Failure.Network != NotSent || t.inDoubt):
 		r.Status = Unknown
 	default:
 		r.Status = Failed
@@ -99,14 +99,14 @@ func (x *Execution) decideCompensation() {
 	}
 }
 
-// decideForward gives a running instance its status and tells whether it did.
-// A run that failed, or came to a Fail state, cannot be SU.
+// decideForward gives a running instance its status and reports whether it did. A run that failed, or came to a Fail
+// state, cannot be SU.
 func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	i := x.Instance
 	if i.Status != "" && i.Status != Running {
 		return false
 	}
-	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.wentOn && (len(rows) > 0 || cannot != nil) { // Forward has done more since
+	if rows, cannot := x.ToCompensate(); i.Compensation == Succeeded && x.progressed && (len(rows) > 0 || cannot != nil) { // Forward has done more since
 		i.Compensation = Failed
 	}
 	i.Status = x.fromRows(f)
@@ -122,13 +122,13 @@ func (x *Execution) decideForward(f *Failure, failed bool) bool {
 	return true
 }
 
-// hasChanged tells whether a run that has succeeded has changed data.
+// hasChanged reports whether a run that has succeeded has changed data.
 func (r *Row) hasChanged() bool {
 	out, _ := r.Output.(map[string]any)
 	return r.ForUpdate && (r.Type == statelang.ServiceTask || r.Type == statelang.SubStateMachine && out[VarSubChanged] == true)
 }
 
-// HasChanged tells whether a run of the instance has changed data, and stands.
+// HasChanged reports whether a run of the instance has changed data, and stands.
 func (x *Execution) HasChanged() bool {
 	return slices.ContainsFunc(x.Rows, func(r *Row) bool {
 		return !r.Superseded && !r.IsCompensation() && r.Compensation != Succeeded && r.Status == Succeeded && r.hasChanged()

@@ -1,13 +1,10 @@
-// Package machine decides what an instance of a state machine does next.
+// Package machine has the types of a saga's log, and decides what a state machine does next.
 //
-// Job: a compiled definition and the log of an instance give the rows to write
-// and then the calls to make; the statuses that Seata's engine would give; what
-// is compensated and in which order; which errors are tried again.
-// Owner: saga drives an Execution and is the only one that acts on its Steps.
-// It must not know: clocks, databases, networks, coordinators.
+// Applications meet [Status], [Failure] and [Row] in the results of package saga. A store of your own writes a [Batch]
+// and returns a [Log].
 //
-// A Step's Batch is made durable before its Calls begin, so the log always knows
-// of a call that may have happened. Resume continues from nothing but the log.
-// The statuses follow org.apache.seata.saga.engine (StatusDecisionStrategy,
-// ServiceTaskHandlerInterceptor, TaskStateRouter, CompensationHolder).
+// An [Execution] is pure: it takes the time and the result of a call, and returns a [Step]. The caller must make the
+// Step's Batch durable before it makes the Calls, so that the log has every call that may have happened. The statuses
+// follow org.apache.seata.saga.engine (StatusDecisionStrategy, ServiceTaskHandlerInterceptor, TaskStateRouter,
+// CompensationHolder).
 package machine

@@ -13,8 +13,7 @@ import (
 
 // Settings are what an engine decides for all its executions.
 type Settings struct {
-	// Timeout ends an instance that was begun, or taken up again, longer ago, at
-	// its next task. Zero means never.
+	// Timeout ends an instance that was begun, or resumed, longer ago, at its next task. Zero means never.
 	Timeout time.Duration
 	// RetryUpdate and CompensateUpdate are for machines that do not say.
 	RetryUpdate, CompensateUpdate bool
@@ -26,8 +25,8 @@ type Settings struct {
 	FiniteOnly bool
 }
 
-// after returns when a run began that came after another one, by the clock of the log: a little later, and where summer time has ended
-// in between, later by the hour that comes twice.
+// after returns t, moved so that it sorts after before in the log's local time: by a millisecond, or by the repeated
+// hour if summer time has ended in between.
 func (s *Settings) after(before, t time.Time) time.Time {
 	if !t.After(before) {
 		t = before.Add(time.Millisecond)
@@ -58,7 +57,7 @@ const (
 	varActive        = "nrOfActiveInstances"
 	varCompleted     = "nrOfCompletedInstances"
 	varCompensating  = "_is_compensating_"
-	nameOfSomeone    = "by request"
+	externalTrigger  = "by request"
 	nothingToRunNext = ""
 )
 
@@ -78,7 +77,7 @@ type Execution struct {
 	now      time.Time
 	step     Step
 
-	// tasks are the calls under way.
+	// tasks are the calls in flight.
 	tasks map[*Row]*task
 	// asyncs is how many of them nobody waits for, except the end.
 	asyncs int
@@ -98,14 +97,14 @@ type Execution struct {
 	saved        map[string]any
 	deferred     bool
 	cameFromFail bool
-	// wentOn: a state has begun since the instance last ended.
-	wentOn bool
-	// last ends the instance, or begins to undo it, as soon as no asynchronous call is under way.
-	last  func()
-	ended bool
+	// progressed: a state has begun since the instance last ended.
+	progressed bool
+	// whenIdle ends the instance, or begins to undo it, as soon as no asynchronous call is in flight.
+	whenIdle func()
+	ended    bool
 }
 
-// task is a call under way.
+// task is a call in flight.
 type task struct {
 	state   *state
 	row     *Row
@@ -113,8 +112,8 @@ type task struct {
 	element int // of a loop, or -1
 	// async: nobody waits for it, except the end and what undoes it.
 	async bool
-	// doubt: the run repeats one that may have done its work.
-	doubt bool
+	// inDoubt: the run repeats one that may have done its work.
+	inDoubt bool
 }
 
 // New returns an execution of an instance that is not in the log yet. Begin
@@ -156,13 +155,13 @@ func (x *Execution) Variables() map[string]any { return fromtext.Plain(x.vars) }
 // Machine returns the definition.
 func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 
-// open begins a step at the time now.
-func (x *Execution) open(now time.Time) {
+// openStep begins a step at the time now.
+func (x *Execution) openStep(now time.Time) {
 	x.now, x.step, x.passed, x.deferred = now.UTC().Truncate(time.Millisecond), Step{}, 0, false
 }
 
-// close hands the step out.
-func (x *Execution) close() Step {
+// closeStep completes the step and returns it.
+func (x *Execution) closeStep() Step {
 	if x.snapshot && !x.deferred && !x.ended && !x.step.Batch.Empty() {
 		x.saveVariables()
 		x.step.Batch.Note = x.Instance
@@ -179,7 +178,7 @@ func (x *Execution) close() Step {
 
 // Begin starts the instance.
 func (x *Execution) Begin(now time.Time) Step {
-	x.open(now)
+	x.openStep(now)
 	i := x.Instance
 	i.Started, i.Updated, i.Status, i.Live = x.now, x.now, Running, true
 	if i.BusinessKey != "" {
@@ -189,7 +188,7 @@ func (x *Execution) Begin(now time.Time) Step {
 	i.StartParams, i.StartText = fromtext.Split(i.StartParams)
 	x.step.Batch.Insert = i
 	x.enter(x.program.Machine.StartState)
-	return x.close()
+	return x.closeStep()
 }
 
 // enter runs a state and those after it until a task is called or the end comes.
@@ -251,7 +250,7 @@ func (x *Execution) choose(s *state) string {
 	return s.Default
 }
 
-// next goes on after a task.
+// next continues after a task.
 func (x *Execution) next(name string) {
 	if name == nothingToRunNext {
 		x.end()
@@ -260,17 +259,19 @@ func (x *Execution) next(name string) {
 	x.enter(name)
 }
 
-// afterAsyncs runs f when no asynchronous call is under way: what such a call does counts for the end, and can be undone only then.
+// afterAsyncs runs f when no asynchronous call is in flight: what such a call does counts for the end, and can be
+// undone only then.
 func (x *Execution) afterAsyncs(f func()) {
 	if x.asyncs > 0 {
-		x.last = f
+		x.whenIdle = f
 		return
 	}
 	f()
 }
 
-// leave gives up what waits for the calls under way, such as a loop: only the end does.
-func (x *Execution) leave() {
+// detachCalls abandons the loop, if any, and makes the calls in flight asynchronous, so that only the end waits for
+// them.
+func (x *Execution) detachCalls() {
 	if x.loop != nil {
 		x.noteUnfinished(x.loop)
 	}
@@ -280,8 +281,8 @@ func (x *Execution) leave() {
 	}
 }
 
-// over tells whether nothing further begins.
-func (x *Execution) over() bool { return x.ended || x.last != nil }
+// ending reports whether nothing further begins.
+func (x *Execution) ending() bool { return x.ended || x.whenIdle != nil }
 
 // end finishes the instance.
 func (x *Execution) end() {
@@ -296,7 +297,7 @@ func (x *Execution) end() {
 
 // fail ends the instance because of f; thrown: the machine is at fault.
 func (x *Execution) fail(f *Failure, thrown bool) {
-	if x.over() {
+	if x.ending() {
 		return
 	}
 	x.afterAsyncs(func() {
@@ -343,9 +344,9 @@ func (x *Execution) Origin(r *Row) *Row {
 	return r
 }
 
-// called returns the first of the runs that are one for the service of r: r repeats them, or undoes the last of them. What was undone
-// and is done anew is another one.
-func (x *Execution) called(r *Row) *Row {
+// keyOrigin returns the row whose id is in the idempotency key of r: the first of the attempts that r repeats or
+// undoes. A state that was undone and runs again gets a new key.
+func (x *Execution) keyOrigin(r *Row) *Row {
 	if r.CompensatedFor != "" {
 		r = x.Row(r.CompensatedFor)
 	}
@@ -359,7 +360,7 @@ func (x *Execution) called(r *Row) *Row {
 	return r
 }
 
-// persisted tells whether runs of a state are logged.
+// persisted reports whether runs of a state are logged.
 func (x *Execution) persisted(s *state) bool { return s.Persist && x.program.Machine.Persist }
 
 // suffix reads the number behind the last separator of a row's id.
@@ -376,15 +377,15 @@ func suffix(id, separator string) int {
 // their ids, or are not taken by the log, for the reason f. What the step has of
 // earlier runs stays.
 func (x *Execution) Refuse(now time.Time, step Step, f *Failure) Step {
-	x.open(now)
+	x.openStep(now)
 	x.step = step
 	x.step.Batch.Begun = nil
 	x.Rows = slices.DeleteFunc(x.Rows, func(r *Row) bool { return r.ID == "" || slices.Contains(step.Batch.Begun, r) })
-	x.last, x.index = nil, nil
+	x.whenIdle, x.index = nil, nil
 	begins := func(r *Row) bool { return slices.ContainsFunc(step.Calls, func(c Call) bool { return c.Row == r }) }
 	maps.DeleteFunc(x.tasks, func(r *Row, t *task) bool { return !slices.Contains(x.Rows, r) || !t.async && begins(r) })
 	x.step.Calls = slices.DeleteFunc(x.step.Calls, func(c Call) bool { return x.tasks[c.Row] == nil })
-	x.leave()
+	x.detachCalls()
 	x.fail(f, true)
-	return x.close()
+	return x.closeStep()
 }

@@ -45,7 +45,7 @@ func (f *Failure) Error() string {
 	return f.Class + ": " + f.Message
 }
 
-// Matches tells whether the error goes by a name.
+// Matches reports whether the error goes by a name.
 func (f *Failure) Matches(name string) bool {
 	name = strings.TrimSpace(name)
 	return name == f.Class || slices.Contains(f.Also, name) || slices.Contains(anyError, name)
@@ -61,7 +61,7 @@ func (f *Failure) CaughtBy(s *statelang.State) string {
 	return ""
 }
 
-// IsFault tells whether the error is a mistake of the machine, not of a service.
+// IsFault reports whether the error is a mistake of the machine, not of a service.
 func (f *Failure) IsFault() bool { return f.Class == engineError }
 
 func (f *Failure) isAny(names []string) bool { return slices.ContainsFunc(names, f.Matches) }
@@ -77,9 +77,8 @@ func fault(message string) *Failure {
 // one call.
 type Attempts []int
 
-// Next tells whether to call again after f, and after how long. As in Seata the
-// n-th wait is n times BackoffRate, not a power of it
-// (SpringBeanServiceInvoker.doInvoke).
+// Next reports whether to call again after f, and after how long. As in Seata the n-th wait is n times BackoffRate, not
+// a power of it (SpringBeanServiceInvoker.doInvoke).
 func (a *Attempts) Next(rules []statelang.Retry, f *Failure) (wait time.Duration, again bool) {
 	for i, r := range rules {
 		if !matchesRetry(r, f) {

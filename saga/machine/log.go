@@ -25,13 +25,13 @@ const (
 // Instance is a row of seata_state_machine_inst.
 type Instance struct {
 	ID, MachineID, Tenant string
-	// ParentID of an instance in an instance is "instance:state row".
+	// ParentID of a nested instance is "instance:state row".
 	ParentID    string
 	BusinessKey string
 	Started     time.Time
 	Ended       time.Time
-	// Updated changes when an instance is started or taken up again. A write that
-	// finds another value comes from an engine that lost the instance.
+	// Updated changes when an instance is started or resumed. A write that finds another value comes from an engine
+	// that lost the instance.
 	Updated     time.Time
 	StartParams map[string]any
 	// EndParams are the variables at the end. Before the end they are set only if
@@ -73,15 +73,15 @@ type Row struct {
 // result returns the output as expressions see it.
 func (r *Row) result() any { return fromtext.Join(r.Output, r.OutputText) }
 
-// IsCompensation tells whether the row undoes another one.
+// IsCompensation reports whether the row undoes another one.
 func (r *Row) IsCompensation() bool { return r.CompensatedFor != "" }
 
-// Finished tells whether the run's end is known.
+// Finished reports whether the run's end is known.
 func (r *Row) Finished() bool { return !r.Ended.IsZero() }
 
-// open tells whether a later run of the state repeats this one. A run that stands is
-// not repeated: the machine has come to its state another time.
-func (r *Row) open() bool { return r.Status != Succeeded || r.Compensation == Succeeded }
+// repeatable reports whether a later run of the state repeats this one. A run that stands is not repeated: the machine
+// has come to its state another time.
+func (r *Row) repeatable() bool { return r.Status != Succeeded || r.Compensation == Succeeded }
 
 // loopMark stands between a state's name and the number of the loop's element.
 const loopMark = "-loop-"
@@ -101,7 +101,7 @@ func (r *Row) State() (name string, element int) {
 type Batch struct {
 	// Insert is the new instance.
 	Insert *Instance
-	// Restart takes up an instance whose row still has the time Before.
+	// Restart resumes an instance whose row still has the time Before.
 	Restart *Instance
 	Before  time.Time
 	// Note writes the instance's statuses and EndParams in the middle of a run.
@@ -115,7 +115,7 @@ type Batch struct {
 	Begun, Again, Done []*Row
 }
 
-// Empty tells whether there is nothing to write.
+// Empty reports whether there is nothing to write.
 func (b *Batch) Empty() bool {
 	return b.Insert == nil && b.Restart == nil && b.Note == nil && b.Finish == nil &&
 		len(b.Begun)+len(b.Again)+len(b.Done) == 0
@@ -126,8 +126,8 @@ func (b *Batch) Instance() *Instance {
 	return cmp.Or(b.Insert, b.Restart, b.Note, b.Finish, b.Guard)
 }
 
-// In tells whether the log has the Batch. As it is written whole or not at all, one
-// thing that it changes for good is enough. A Note may be written again.
+// In reports whether the log has the Batch. A Batch is atomic, so one of its lasting changes proves that. A Note may be
+// written again.
 func (b *Batch) In(log *Log) bool {
 	if log == nil {
 		return false
@@ -168,7 +168,7 @@ type CallKind uint8
 const (
 	CallService CallKind = iota
 	CallScript
-	// CallMachine runs another machine, or takes up the one that Origin ran.
+	// CallMachine runs another machine, or resumes the one that Origin ran.
 	CallMachine
 	// CallUndoMachine compensates the instance that Undoes ran.
 	CallUndoMachine
@@ -185,7 +185,7 @@ type Call struct {
 	// that Row undoes: its id names the children of a machine, and is a part of a
 	// service's key. For a service, what was undone and is done anew has another one.
 	Origin *Row
-	// Mode says how to take up a child that exists already.
+	// Mode says how to resume a child that exists already.
 	Mode Mode
 }
 
@@ -195,7 +195,7 @@ type Mode uint8
 // The modes of an execution.
 const (
 	Starting Mode = iota
-	// Recovering goes on after a crash.
+	// Recovering continues after a crash.
 	Recovering
 	// Forwarding runs what did not succeed again.
 	Forwarding
@@ -209,7 +209,7 @@ type Result struct {
 	// Output is made of JSON's values (expression.Plain).
 	Output  any
 	Failure *Failure
-	// Status is what a machine in the machine came to; empty for other calls.
+	// Status is what a nested machine came to; empty for other calls.
 	Status Status
 }
 

@@ -110,7 +110,8 @@ func (x *Execution) visit(name string) (rows []*Row) {
 	return rows
 }
 
-// noteUnfinished notes for Forward that the saga ends in a loop of which some elements have run and others could not begin: no row shows it.
+// noteUnfinished notes for Forward that the saga ends in a loop of which some elements have run and others could not
+// begin: no row shows it.
 func (x *Execution) noteUnfinished(l *loop) {
 	for _, run := range l.runs {
 		if slices.Contains(x.Rows, run.row) {
@@ -123,7 +124,7 @@ func (x *Execution) noteUnfinished(l *loop) {
 // loopNext begins as many runs as may be under way, and ends the loop when none is.
 func (x *Execution) loopNext() {
 	l := x.loop
-	for l.active < l.state.Loop.Parallel && !x.over() {
+	for l.active < l.state.Loop.Parallel && !x.ending() {
 		var n int
 		switch {
 		case len(l.redo) > 0:
@@ -138,7 +139,7 @@ func (x *Execution) loopNext() {
 		}
 		x.loopLaunch(n)
 	}
-	if l.active == 0 && !x.over() {
+	if l.active == 0 && !x.ending() {
 		x.endLoop()
 	}
 }
@@ -178,7 +179,7 @@ func (x *Execution) loopSatisfied() bool {
 	x.vars[varCompleted] = float64(l.completed)
 	holds, err := l.state.condition.True(x.vars)
 	if err != nil {
-		x.leave()
+		x.detachCalls()
 		x.fail(fault(fmt.Sprintf("state %s: CompletionCondition: %v", l.state.Name, err)), true)
 		return true
 	}
@@ -204,8 +205,8 @@ func (x *Execution) loopReturned(t *task, caught string, wrong *Failure) {
 	x.loopNext()
 }
 
-// endLoop collects the outputs and goes on. If a run failed, the error leads to
-// a CompensationTrigger if any run's does, else where the first leads.
+// endLoop collects the outputs and continues. If a run failed, the error leads to a CompensationTrigger if any run's
+// does, else where the first leads.
 func (x *Execution) endLoop() {
 	l := x.loop
 	x.loop = nil
@@ -260,8 +261,9 @@ func (x *Execution) keepElements(l *loop) {
 	}
 }
 
-// forAnotherItem tells whether a run in doubt belongs to an earlier visit of the loop, in which element n was another item. A new run is then no
-// repetition of it: the service would drop it as a duplicate, or the earlier one would never be undone. Nor is a new inner machine one.
+// forAnotherItem reports whether a run in doubt belongs to an earlier visit of the loop, in which element n was another
+// item. A new run is then no repetition of it: the service would drop it as a duplicate, or the earlier one would never
+// be undone. Nor is a new inner machine one.
 func (x *Execution) forAnotherItem(r *Row, n int) bool {
 	if x.loop.runs[n] != nil || r.Status != Unknown || r.Compensation == Succeeded {
 		return false

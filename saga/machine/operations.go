@@ -17,9 +17,8 @@ var (
 	ErrDone = errors.New("there is nothing left to do")
 )
 
-// Forward runs an instance that did not succeed on: the last state again, or,
-// with skip, the one after it. params replace variables. child tells the
-// compensation status of a row's machine in the machine.
+// Forward continues an instance that did not succeed: it retries the last state or, with skip, runs the next one.
+// params replace variables. child returns the compensation status of a row's nested machine.
 func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, child func(origin *Row) (Status, error)) (Step, error) {
 	i := x.Instance
 	if i.Status == Succeeded && i.Compensation == "" {
@@ -43,7 +42,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	if element >= 0 && last.Status == Succeeded {
 		last = x.unsuccessful(name, last)
 	}
-	done := last.Status == Succeeded || s.decidedByHand(last)
+	done := last.Status == Succeeded || s.resolvedManually(last)
 	if !skip && last.Status == Succeeded && x.vars[varUnfinished] == name {
 		done = false
 	}
@@ -60,7 +59,7 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 		x.inLoop = element >= 0
 		x.begin(s)
 		x.inLoop = false
-		return x.close(), nil
+		return x.closeStep(), nil
 	}
 	if !done {
 		for _, r := range append(x.visit(name), last) { // several runs of a loop may have failed
@@ -71,11 +70,12 @@ func (x *Execution) Forward(now time.Time, params map[string]any, skip bool, chi
 	}
 	x.resumeAsyncs()
 	x.next(s.Next)
-	return x.close(), nil
+	return x.closeStep(), nil
 }
 
-// decidedByHand tells whether a person has skipped or done what a run had failed to do: no rule of Status made it what it is.
-func (s *state) decidedByHand(r *Row) bool {
+// resolvedManually reports whether an operator has skipped or done what a run had failed to do: no rule of Status made
+// it what it is.
+func (s *state) resolvedManually(r *Row) bool {
 	if r.Failure == nil || r.Status != Succeeded && r.Status != Skipped {
 		return false
 	}
@@ -136,27 +136,27 @@ func (x *Execution) unsuccessful(name string, last *Row) *Row {
 // Compensate undoes what an instance did. params replace variables.
 func (x *Execution) Compensate(now time.Time, params map[string]any) (Step, error) {
 	i := x.Instance
-	if i.Compensation == Succeeded && i.Status != Running { // else Forward has taken it up since
+	if i.Compensation == Succeeded && i.Status != Running { // else Forward has resumed it since
 		return Step{}, ErrDone
 	}
 	x.restart(now, Compensating, params)
-	x.compensate(nameOfSomeone)
-	return x.close(), nil
+	x.compensate(externalTrigger)
+	return x.closeStep(), nil
 }
 
-// CompensateExcept is Compensate after a person has undone a run by hand whose compensation had failed: the run with this id, or the
-// last that repeats it.
+// CompensateExcept is Compensate after an operator has undone a run by hand whose compensation had failed: the run with
+// this id, or the last that repeats it.
 func (x *Execution) CompensateExcept(now time.Time, id string) (Step, error) {
 	undone := x.failedUndo(id)
 	if undone == nil {
 		return Step{}, fmt.Errorf("compensate %s: %w: no compensation of the run %s has failed", x.Instance.ID, ErrDenied, id)
 	}
 	x.restart(now, Compensating, nil)
-	x.decideByHand(undone)
+	x.resolveManually(undone)
 	x.Row(undone.CompensatedFor).Compensation = Succeeded
 	x.Instance.Compensation = Running
-	x.compensate(nameOfSomeone)
-	return x.close(), nil
+	x.compensate(externalTrigger)
+	return x.closeStep(), nil
 }
 
 // failedUndo is the last compensation of a run, if that has failed.
@@ -172,8 +172,8 @@ func (x *Execution) failedUndo(id string) *Row {
 	return nil
 }
 
-// ForwardExcept goes on with an instance after a person has done by hand what the run with this id, or the last that repeats it, has
-// failed to do. It has no output. child is as for Forward.
+// ForwardExcept continues an instance after an operator has done by hand what the run with this id, or the last that
+// repeats it, has failed to do. It has no output. child is as for Forward.
 func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *Row) (Status, error)) (Step, error) {
 	i := x.Instance
 	last, err := x.lastForward(child)
@@ -187,13 +187,13 @@ func (x *Execution) ForwardExcept(now time.Time, id string, child func(origin *R
 	}
 	x.restart(now, Forwarding, nil)
 	i.Status, i.Failure = Running, nil
-	x.decideByHand(last)
+	x.resolveManually(last)
 	x.next(s.Next)
-	return x.close(), nil
+	return x.closeStep(), nil
 }
 
-// decideByHand makes a run that has failed one that has succeeded, in the log too. Its error stays there.
-func (x *Execution) decideByHand(r *Row) {
+// resolveManually makes a run that has failed one that has succeeded, in the log too. Its error stays there.
+func (x *Execution) resolveManually(r *Row) {
 	r.Status, r.Ended = Succeeded, x.now
 	x.step.Batch.Done = append(x.step.Batch.Done, r)
 }

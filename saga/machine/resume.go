@@ -15,8 +15,7 @@ type Log struct {
 	Rows     []*Row
 }
 
-// Reload returns an execution of an instance from the log. Resume, Forward or
-// Compensate takes it up.
+// Reload returns an execution of an instance from the log. Resume, Forward or Compensate resumes it.
 func Reload(p *Program, s Settings, log *Log) (*Execution, error) {
 	x := newExecution(p, s, log.Instance)
 	x.Rows = log.Rows
@@ -67,12 +66,12 @@ func (x *Execution) replay() error {
 	return nil
 }
 
-// restart opens a step that takes the instance up again.
+// restart opens a step that resumes the instance.
 func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
-	x.open(now)
+	x.openStep(now)
 	x.mode = mode
 	i := x.Instance
-	x.wentOn = i.Status == Running
+	x.progressed = i.Status == Running
 	x.update(x.vars, params)
 	if len(params) > 0 {
 		x.snapshot = true
@@ -85,21 +84,21 @@ func (x *Execution) restart(now time.Time, mode Mode, params map[string]any) {
 	x.step.Batch.Restart = i
 }
 
-// Resume goes on where a crash stopped the instance, as if there had been none:
-// what had ended is not run again, what had begun is.
+// Resume continues where a crash stopped the instance, as if there had been none: what had ended is not run again, what
+// had begun is.
 func (x *Execution) Resume(now time.Time) Step {
 	x.restart(now, Recovering, nil)
-	if x.Instance.Compensation == Running && !x.undone() {
+	if x.Instance.Compensation == Running && !x.pastCompensation() {
 		x.resumeUndo()
-		return x.close()
+		return x.closeStep()
 	}
 	x.resumeAsyncs()
 	x.resumeForward()
-	return x.close()
+	return x.closeStep()
 }
 
-// undone tells whether the log has a run that came after a compensation.
-func (x *Execution) undone() bool {
+// pastCompensation reports whether the log has a run that came after a compensation.
+func (x *Execution) pastCompensation() bool {
 	trigger, _ := x.vars[varCompensating].(string)
 	return trigger == "" && len(x.Rows) > 0 && !x.Rows[len(x.Rows)-1].IsCompensation()
 }
@@ -121,7 +120,7 @@ func (x *Execution) resumeAsyncs() {
 		}
 		x.asyncs++
 		x.tasks[r] = &task{state: s, row: r, vars: x.vars, element: -1, async: true}
-		x.step.Calls = append(x.step.Calls, Call{Kind: CallService, Row: r, State: s.State, Input: input, Origin: x.called(r), Mode: x.mode})
+		x.step.Calls = append(x.step.Calls, Call{Kind: CallService, Row: r, State: s.State, Input: input, Origin: x.keyOrigin(r), Mode: x.mode})
 	}
 }
 
@@ -154,7 +153,7 @@ func (x *Execution) lastRun() *Row {
 	return nil
 }
 
-// continueAfter goes on from the last row of the log.
+// continueAfter continues from the last row of the log.
 func (x *Execution) continueAfter(r *Row) {
 	name, element := r.State()
 	s := x.program.states[name]
@@ -173,14 +172,14 @@ func (x *Execution) continueAfter(r *Row) {
 	case !r.Finished():
 		x.retried[name] = r
 		x.begin(s)
-	case s.decidedByHand(r):
+	case s.resolvedManually(r):
 		x.next(s.Next)
 	default:
 		x.route(&task{state: s, row: r, element: -1})
 	}
 }
 
-// route goes on after a run that the log says has ended.
+// route continues after a run that the log says has ended.
 func (x *Execution) route(t *task) {
 	caught := x.caughtBy(t)
 	failed := t.row.Failure != nil && t.row.Status != Succeeded

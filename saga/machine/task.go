@@ -34,7 +34,7 @@ func (x *Execution) launch(t *task) *Failure {
 	r := &Row{InstanceID: x.Instance.ID, Name: s.Name, Type: s.Type, ForUpdate: s.ForUpdate,
 		ServiceName: s.ServiceName, ServiceMethod: s.ServiceMethod, ServiceType: s.ServiceType}
 	if s.Type != statelang.ScriptTask { // has no row
-		x.relate(t, r)
+		x.linkToEarlierRun(t, r)
 	}
 	input, err := x.input(s, t.vars, r)
 	if err != nil {
@@ -56,17 +56,17 @@ func (x *Execution) launch(t *task) *Failure {
 		call.Origin = x.Origin(r)
 	default:
 		r = x.record(t, r)
-		call.Origin = x.called(r)
+		call.Origin = x.keyOrigin(r)
 	}
 	if r.BusinessKey != "" && t.element < 0 {
 		x.vars[s.Name+VarBusinessKey] = r.BusinessKey
 	}
-	call.Row, t.row, x.wentOn = r, r, true
+	call.Row, t.row, x.progressed = r, r, true
 	x.tasks[r] = t
 	x.step.Calls = append(x.step.Calls, call)
 	if s.Type == statelang.ServiceTask && s.Async && x.undo == nil && t.element < 0 {
 		t.async = true
-		x.goOn(t)
+		x.continueAsync(t)
 	}
 	return nil
 }
@@ -96,9 +96,9 @@ func (x *Execution) input(s *state, vars map[string]any, r *Row) ([]any, error) 
 	return values, nil
 }
 
-// relate finds out which run a new one undoes or repeats. A service may know a call by its business key alone, so what may have
-// been done is done again with the same.
-func (x *Execution) relate(t *task, r *Row) {
+// linkToEarlierRun finds out which run a new one undoes or repeats. A service may know a call by its business key
+// alone, so what may have been done is done again with the same.
+func (x *Execution) linkToEarlierRun(t *task, r *Row) {
 	var before *Row
 	switch {
 	case x.undo != nil && x.undo.current != nil && t.state.ForCompensation:
@@ -115,15 +115,15 @@ func (x *Execution) relate(t *task, r *Row) {
 		before = x.lastNamed(r.Name)
 	}
 	delete(x.retried, t.state.Name)
-	if before == nil || r.CompensatedFor == "" && !before.open() {
+	if before == nil || r.CompensatedFor == "" && !before.repeatable() {
 		return
 	}
 	if r.CompensatedFor == "" {
 		r.RetriedFor = before.ID
 	}
-	t.doubt = before.Status != Failed
-	// That of a machine's instance is unique. After a crash the instance goes on, else another one may begin.
-	if t.doubt && before.Compensation != Succeeded && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
+	t.inDoubt = before.Status != Failed
+	// That of a machine's instance is unique. After a crash the instance continues, else another one may begin.
+	if t.inDoubt && before.Compensation != Succeeded && (r.Type == statelang.ServiceTask || x.mode == Recovering) {
 		r.BusinessKey = before.BusinessKey
 	}
 }
@@ -169,9 +169,9 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 	switch {
 	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil: // the rows of a loop's visit follow each other, so that a crash finds them
 		return nil
-	case r.RetriedFor != "" && x.Row(r.RetriedFor).Compensation != Succeeded && decided(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
+	case r.RetriedFor != "" && x.Row(r.RetriedFor).Compensation != Succeeded && overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
 		return x.Row(r.RetriedFor)
-	case r.CompensatedFor != "" && decided(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate):
+	case r.CompensatedFor != "" && overridden(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate):
 		if all := x.compensationsOf(r.CompensatedFor); len(all) > 0 {
 			return all[0]
 		}
@@ -179,8 +179,8 @@ func (x *Execution) reused(s *state, r *Row) *Row {
 	return nil
 }
 
-// decided returns the most particular answer that is given.
-func decided(standard bool, answers ...*bool) bool {
+// overridden returns the last setting that is not nil, or the default.
+func overridden(standard bool, answers ...*bool) bool {
 	for _, a := range answers {
 		if a != nil {
 			standard = *a
@@ -201,8 +201,8 @@ func (x *Execution) reuse(s *state, used, r *Row) *Row {
 	return used
 }
 
-// goOn leaves an asynchronous service to itself and runs what comes after.
-func (x *Execution) goOn(t *task) {
+// continueAsync runs the state after an asynchronous call without waiting for it.
+func (x *Execution) continueAsync(t *task) {
 	x.asyncs++
 	if x.passed++; x.passed > len(x.program.states) { // no variable has changed meanwhile
 		x.fail(fault("asynchronous states form a cycle; the Output of such a state is not waited for"), true)
@@ -213,7 +213,7 @@ func (x *Execution) goOn(t *task) {
 
 // Returned takes the result of a call. An instance that has ended ignores it.
 func (x *Execution) Returned(now time.Time, result Result) Step {
-	x.open(now)
+	x.openStep(now)
 	t := x.tasks[result.Row]
 	if t == nil || x.ended {
 		return Step{Ended: x.ended}
@@ -226,7 +226,7 @@ func (x *Execution) Returned(now time.Time, result Result) Step {
 		x.returned(t, result)
 		x.deferred = x.snapshotCanWait(t.row, before)
 	}
-	return x.close()
+	return x.closeStep()
 }
 
 // asyncReturned notes the end of a call that nobody waited for. As in Seata the
@@ -236,17 +236,17 @@ func (x *Execution) asyncReturned(t *task, result Result) {
 	if t.element < 0 {
 		t.row.Status, t.row.Failure = Succeeded, result.Failure
 	} else { // of a loop that has failed already
-		_ = x.take(t, result)
+		_ = x.applyResult(t, result)
 	}
 	x.done(t)
-	if last := x.last; last != nil && x.asyncs == 0 {
-		x.last = nil
+	if last := x.whenIdle; last != nil && x.asyncs == 0 {
+		x.whenIdle = nil
 		last()
 	}
 }
 
-// take notes how a call has ended, and returns what is wrong with the machine.
-func (x *Execution) take(t *task, result Result) *Failure {
+// applyResult notes how a call has ended, and returns what is wrong with the machine.
+func (x *Execution) applyResult(t *task, result Result) *Failure {
 	r := t.row
 	r.Failure = result.Failure
 	if result.Output != nil {
@@ -260,7 +260,7 @@ func (x *Execution) take(t *task, result Result) *Failure {
 
 func (x *Execution) returned(t *task, result Result) {
 	r := t.row
-	wrong := x.take(t, result)
+	wrong := x.applyResult(t, result)
 	if wrong == nil && result.Output != nil {
 		wrong = x.assign(t)
 	}

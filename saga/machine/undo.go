@@ -8,7 +8,7 @@ import (
 
 // undoing is a compensation under way.
 type undoing struct {
-	// trigger is the CompensationTrigger, or nameOfSomeone.
+	// trigger is the CompensationTrigger, or externalTrigger.
 	trigger string
 	// stack are the rows to undo, the last one first to go.
 	stack []*Row
@@ -45,7 +45,7 @@ func (x *Execution) compensate(trigger string) {
 
 func (x *Execution) beginUndo(trigger string) {
 	i := x.Instance
-	stopped := trigger == nameOfSomeone && i.Status == Running // after a crash
+	stopped := trigger == externalTrigger && i.Status == Running // after a crash
 	rows, f := x.ToCompensate()
 	if f != nil {
 		if stopped { // so that the failure is that of the compensation
@@ -73,8 +73,7 @@ func (x *Execution) beginUndo(trigger string) {
 	x.undoNext(nil)
 }
 
-// noteCompensation puts into the log that the instance compensates, and where it
-// goes on after that.
+// noteCompensation puts into the log that the instance compensates, and where it continues after that.
 func (x *Execution) noteCompensation() {
 	x.vars[varCompensating] = x.undo.trigger
 	x.saveVariables()
@@ -116,8 +115,9 @@ func (x *Execution) undoRow(r *Row) {
 	}
 }
 
-// varsOf returns the variables for the compensation of a run. If its state has run several times, they have the outputs of that run, not
-// those of the last. The outputs of a loop's elements are never among the saga's variables, so there are none of another run to remove.
+// varsOf returns the variables for the compensation of a run. If its state has run several times, they have the outputs
+// of that run, not those of the last. The outputs of a loop's elements are never among the saga's variables, so there
+// are none of another run to remove.
 func (x *Execution) varsOf(r *Row, ofSaga map[string]any) map[string]any {
 	name, element := r.State()
 	s, vars := x.program.states[name], maps.Clone(ofSaga)

@@ -25,7 +25,7 @@ type changeKind uint8
 const (
 	guardInstance changeKind = iota
 	dropOwner
-	dropRest
+	dropOverflow
 	insertDefinition
 	insertInstance
 	insertOwner
@@ -40,45 +40,45 @@ const (
 	changeKinds
 )
 
-// form is the statement of a change: an INSERT of the columns, or without columns a
+// template is the statement of a change: an INSERT of the columns, or without columns a
 // DELETE, or else an UPDATE of the row that the key names.
-type form struct {
+type template struct {
 	table   string
 	columns []string
 	key     []string
 }
 
-func formOf(table, columns, key string) form {
-	return form{table, strings.Fields(columns), strings.Fields(key)}
+func templateOf(table, columns, key string) template {
+	return template{table, strings.Fields(columns), strings.Fields(key)}
 }
 
-var forms = [changeKinds]form{
-	dropOwner:        formOf("qiao_saga_owner", "", "machine_inst_id"),
-	dropRest:         formOf("{p}state_inst", "", "machine_inst_id"),
-	insertDefinition: formOf("{p}state_machine_def", "id tenant_id app_name name status gmt_create ver type content recover_strategy comment_", ""),
-	insertInstance: formOf("{p}state_machine_inst", "id machine_id tenant_id parent_id gmt_started business_key start_params is_running "+
+var templates = [changeKinds]template{
+	dropOwner:        templateOf("qiao_saga_owner", "", "machine_inst_id"),
+	dropOverflow:     templateOf("{p}state_inst", "", "machine_inst_id"),
+	insertDefinition: templateOf("{p}state_machine_def", "id tenant_id app_name name status gmt_create ver type content recover_strategy comment_", ""),
+	insertInstance: templateOf("{p}state_machine_inst", "id machine_id tenant_id parent_id gmt_started business_key start_params is_running "+
 		"status compensation_status end_params excep gmt_updated gmt_end", ""),
-	insertOwner: formOf("qiao_saga_owner", "machine_inst_id node", ""),
-	insertRow: formOf("{p}state_inst", "id machine_inst_id name type gmt_started service_name service_method service_type is_for_update "+
+	insertOwner: templateOf("qiao_saga_owner", "machine_inst_id node", ""),
+	insertRow: templateOf("{p}state_inst", "id machine_inst_id name type gmt_started service_name service_method service_type is_for_update "+
 		"input_params status business_key state_id_compensated_for state_id_retried_for gmt_updated gmt_end", ""),
-	updateRow:       formOf("{p}state_inst", "gmt_end excep status output_params gmt_updated", "id machine_inst_id"),
-	resetRow:        formOf("{p}state_inst", "status gmt_updated gmt_end excep output_params input_params business_key", "id machine_inst_id"),
-	restartInstance: formOf("{p}state_machine_inst", "is_running gmt_updated status compensation_status", "id gmt_updated"),
-	noteInstance:    formOf("{p}state_machine_inst", "status compensation_status end_params excep", "id gmt_updated"),
-	finishInstance:  formOf("{p}state_machine_inst", "gmt_end excep end_params status compensation_status is_running", "id gmt_updated"),
-	deleteOwner:     formOf("qiao_saga_owner", "", "machine_inst_id"),
-	disown:          formOf("qiao_saga_owner", "", "machine_inst_id node"),
+	updateRow:       templateOf("{p}state_inst", "gmt_end excep status output_params gmt_updated", "id machine_inst_id"),
+	resetRow:        templateOf("{p}state_inst", "status gmt_updated gmt_end excep output_params input_params business_key", "id machine_inst_id"),
+	restartInstance: templateOf("{p}state_machine_inst", "is_running gmt_updated status compensation_status", "id gmt_updated"),
+	noteInstance:    templateOf("{p}state_machine_inst", "status compensation_status end_params excep", "id gmt_updated"),
+	finishInstance:  templateOf("{p}state_machine_inst", "gmt_end excep end_params status compensation_status is_running", "id gmt_updated"),
+	deleteOwner:     templateOf("qiao_saga_owner", "", "machine_inst_id"),
+	disown:          templateOf("qiao_saga_owner", "", "machine_inst_id node"),
 }
 
-// inserts tells whether the form is an INSERT, which may take several rows.
-func (f form) inserts() bool { return len(f.key) == 0 }
+// inserts reports whether the form is an INSERT, which may take several rows.
+func (f template) inserts() bool { return len(f.key) == 0 }
 
 const equals = " = ?"
 
-func (f form) where() string { return " WHERE " + strings.Join(f.key, equals+" AND ") + equals }
+func (f template) where() string { return " WHERE " + strings.Join(f.key, equals+" AND ") + equals }
 
 // text is the statement; rows is how many an INSERT has.
-func (f form) text(rows int) string {
+func (f template) text(rows int) string {
 	switch {
 	case f.inserts():
 		row := "(" + strings.TrimSuffix(strings.Repeat("?, ", len(f.columns)), ", ") + ")"
@@ -90,8 +90,7 @@ func (f form) text(rows int) string {
 	return "UPDATE " + f.table + " SET " + strings.Join(f.columns, equals+", ") + equals + f.where()
 }
 
-// changesOf turns a Batch into changes. The error is ErrValue if the tables do not
-// take it.
+// changesOf turns a Batch into changes. The error is ErrValue if the tables do not accept it.
 func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
 	l := &changeList{s: s}
 	if i := b.Guard; i != nil {
@@ -114,10 +113,10 @@ func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
 	}
 	l.rows(b)
 	if i := b.Note; i != nil {
-		l.add(noteInstance, taken(i), string(i.Status), null(string(i.Compensation)), l.ends(i), s.failure(i.Failure), i.ID, s.stamp(i.Updated))
+		l.add(noteInstance, taken(i), string(i.Status), null(string(i.Compensation)), l.endParams(i), s.failure(i.Failure), i.ID, s.stamp(i.Updated))
 	}
 	if i := b.Finish; i != nil {
-		l.add(finishInstance, taken(i), s.stamp(i.Ended), s.failure(i.Failure), l.ends(i), string(i.Status),
+		l.add(finishInstance, taken(i), s.stamp(i.Ended), s.failure(i.Failure), l.endParams(i), string(i.Status),
 			null(string(i.Compensation)), false, i.ID, s.stamp(i.Updated))
 		if i.ParentID == "" {
 			l.add(deleteOwner, nil, i.ID)
@@ -128,7 +127,7 @@ func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
 
 func taken(i *machine.Instance) error { return fmt.Errorf("instance %s: %w", i.ID, ErrTaken) }
 
-// changeList collects changes; err is what the tables do not take.
+// changeList collects changes; err is set if a value does not fit into the tables.
 type changeList struct {
 	s   *SQL
 	all []change
@@ -137,7 +136,7 @@ type changeList struct {
 
 func (l *changeList) add(kind changeKind, unmatched error, args ...any) {
 	l.all = append(l.all, change{kind: kind, args: args, unmatched: unmatched})
-	l.err = errors.Join(l.err, l.s.takes(kind, args))
+	l.err = errors.Join(l.err, l.s.checkLimits(kind, args))
 }
 
 func (l *changeList) encode(v any) any {
@@ -157,7 +156,7 @@ func (l *changeList) params(m map[string]any) any {
 func (l *changeList) withMarks(column string, encoded, v, view any) any {
 	text, _ := encoded.(string)
 	text = l.s.markTexts(text, v, view)
-	if over, _ := l.s.room.columns[l.s.cfg.TablePrefix+column].over(text); over > 0 {
+	if over, _ := l.s.limits.columns[l.s.cfg.TablePrefix+column].excess(text); over > 0 {
 		return encoded
 	}
 	return null(text)
@@ -167,8 +166,8 @@ func (l *changeList) rows(b *machine.Batch) {
 	s := l.s
 	table := s.cfg.TablePrefix + "state_inst."
 	for _, r := range b.Begun {
-		l.add(insertRow, nil, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started), null(s.room.people(table+"service_name", r.ServiceName)),
-			null(r.ServiceMethod), null(s.room.people(table+"service_type", r.ServiceType)), r.ForUpdate, l.input(r), string(r.Status),
+		l.add(insertRow, nil, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started), null(s.limits.fitLabel(table+"service_name", r.ServiceName)),
+			null(r.ServiceMethod), null(s.limits.fitLabel(table+"service_type", r.ServiceType)), r.ForUpdate, l.input(r), string(r.Status),
 			null(r.BusinessKey), null(r.CompensatedFor), null(r.RetriedFor), s.stamp(r.Started), nil)
 	}
 	for _, r := range b.Again {
@@ -187,55 +186,54 @@ func (l *changeList) rows(b *machine.Batch) {
 func (l *changeList) input(r *machine.Row) any {
 	text := l.encode(r.Input)
 	if long, ok := text.(string); ok && history.Kind(r.Type) != history.Signal {
-		if n, _ := l.s.room.columns[l.s.cfg.TablePrefix+"state_inst.input_params"].over(long); n > 0 || len(long) > l.s.room.packet/2 {
+		if n, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"].excess(long); n > 0 || len(long) > l.s.limits.packet/2 {
 			return fmt.Sprintf(`"%d bytes, more than the log takes"`, len(long))
 		}
 	}
 	return text
 }
 
-// The variables of an instance, which grow with each result, may be longer than their
-// column. They are then in rows of their own: pieces of input_params, of an instance
-// that does not exist, so that engines of Java do not see them. An empty object, written
-// like no other, stands for them: Java then computes the variables from the runs.
+// The variables of an instance, which grow with each result, may be longer than their column. They are then in rows of
+// their own: pieces of input_params, of an instance that does not exist, so that Java engines do not see them. An empty
+// object, written like no other, stands for them: Java then computes the variables from the runs.
 const (
-	elsewhere  = "{ "
-	restSuffix = "#end"
-	restType   = "EndParams"
+	overflowMarker = "{ "
+	overflowSuffix = "#end"
+	overflowType   = "EndParams"
 )
 
-func (l *changeList) ends(i *machine.Instance) any {
+func (l *changeList) endParams(i *machine.Instance) any {
 	text, _ := l.params(i.EndParams).(string)
 	text = l.s.markTexts(text, i.EndParams, i.EndText)
-	over, _ := l.s.room.columns[l.s.cfg.TablePrefix+"state_machine_inst.end_params"].over(text)
-	if over == 0 && len(text) <= l.s.room.packet/2 {
+	over, _ := l.s.limits.columns[l.s.cfg.TablePrefix+"state_machine_inst.end_params"].excess(text)
+	if over == 0 && len(text) <= l.s.limits.packet/2 {
 		return null(text)
 	}
-	id := i.ID + restSuffix
-	l.add(dropRest, nil, id)
-	w := l.s.room.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
+	id := i.ID + overflowSuffix
+	l.add(dropOverflow, nil, id)
+	w := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
 	for n := 1; text != ""; n++ {
 		piece := text
-		if len(piece) > l.s.room.packet/2 {
-			piece = shortened(piece, len(piece)-l.s.room.packet/2)
+		if len(piece) > l.s.limits.packet/2 {
+			piece = shortened(piece, len(piece)-l.s.limits.packet/2)
 		}
-		for over, _ := w.over(piece); over > 0; over, _ = w.over(piece) {
+		for over, _ := w.excess(piece); over > 0; over, _ = w.excess(piece) {
 			piece = shortened(piece, over)
 		}
 		text = text[len(piece):]
-		l.add(insertRow, nil, fmt.Sprintf("%06d", n), id, restType, restType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
+		l.add(insertRow, nil, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
 			string(machine.Succeeded), nil, nil, nil, l.s.stamp(i.Started), nil)
 	}
 	if l.s.cfg.Jackson { // which wants the class of an empty object, too
-		return elsewhere + `"@type":"java.util.LinkedHashMap"}`
+		return overflowMarker + `"@type":"java.util.LinkedHashMap"}`
 	}
-	return elsewhere + "}"
+	return overflowMarker + "}"
 }
 
 // failure writes an error; its texts are cut if the column is short.
 func (s *SQL) failure(f *machine.Failure) any {
-	limit := s.room.packet / 4
-	if w := s.room.columns[s.cfg.TablePrefix+"state_inst.excep"]; w.bytes > 0 {
+	limit := s.limits.packet / 4
+	if w := s.limits.columns[s.cfg.TablePrefix+"state_inst.excep"]; w.bytes > 0 {
 		limit = min(limit, w.bytes)
 	}
 	if b := javaerror.Encode(javaerror.Fit(f, limit)); b != nil {
@@ -244,23 +242,23 @@ func (s *SQL) failure(f *machine.Failure) any {
 	return nil
 }
 
-// takes returns an error if a column does not take the parameter that is for it.
-func (s *SQL) takes(kind changeKind, args []any) error {
-	f := forms[kind]
+// checkLimits returns an ErrValue if a parameter exceeds its column, or all of them a packet.
+func (s *SQL) checkLimits(kind changeKind, args []any) error {
+	f := templates[kind]
 	table := strings.Replace(f.table, "{p}", s.cfg.TablePrefix, 1)
 	for n, column := range f.columns {
 		text, _ := args[n].(string)
-		if over, unit := s.room.columns[table+"."+column].over(text); over > 0 {
+		if over, unit := s.limits.columns[table+"."+column].excess(text); over > 0 {
 			return fmt.Errorf("%w: %d %s too many for the column %s of %s", ErrValue, over, unit, column, table)
 		}
 	}
-	if n := size(args); n > s.room.packet {
-		return fmt.Errorf("%w: %d bytes at once, and the server's max_allowed_packet leaves %d", ErrValue, n, s.room.packet)
+	if n := size(args); n > s.limits.packet {
+		return fmt.Errorf("%w: %d bytes at once, and the server's max_allowed_packet leaves %d", ErrValue, n, s.limits.packet)
 	}
 	return nil
 }
 
-// size is about that of parameters in a packet.
+// size estimates the bytes of parameters in a packet.
 func size(args []any) (n int) {
 	for _, arg := range args {
 		switch v := arg.(type) {

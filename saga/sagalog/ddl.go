@@ -21,7 +21,8 @@ func DDL(database string) (string, error) {
 	return string(script), nil
 }
 
-// CreateTables makes the tables where they are missing, with Seata's own names. It is an error if one is there that lacks columns.
+// CreateTables makes the tables where they are missing, with Seata's own names. It is an error if one is there that
+// lacks columns.
 func CreateTables(ctx context.Context, db *sql.DB) error {
 	d, err := dialectOf(ctx, db)
 	if err != nil {

@@ -1,13 +1,12 @@
-// Package sagalog keeps the log of sagas.
+// Package sagalog stores the log of sagas in MySQL, MariaDB, PostgreSQL or SQLite.
 //
-// Job: Batches of saga/machine made durable, those of concurrent sagas together in
-// one SQL transaction; instances and definitions read back; who runs what.
-// Owner: saga writes and reads through the Store interface.
-// It must not know: what a state machine does next, services, coordinators.
+// Call [CreateTables], and give the store from [OpenSQL] to saga.Open. Each process needs its own Config.Node, which
+// stays the same after a restart. Close the engine first, then the store, then the database. [SQL.Purge] deletes old
+// sagas. [NewMemory] and [Snapshot] are for tests.
 //
-// The tables are Seata's (script/client/saga/db), with the values that
-// org.apache.seata.saga.engine.store.db.DbAndReportTcStateLogStore writes, so that
-// an engine of Java can read the log and go on with an instance, and the reverse.
-// What they cannot hold is in two tables of our own, qiao_saga_node and
-// qiao_saga_owner: which process runs an instance, and whether it still may.
+// Three tables are Seata's, with the values that its DbAndReportTcStateLogStore writes, so Java and Go engines can
+// continue each other's state machines. Two more, qiao_saga_node and qiao_saga_owner, hold the leases of the processes,
+// and which of them runs each saga.
+//
+// The package registers the database/sql driver "mysql", unless the program is built with the tag qiao_no_mysql_driver.
 package sagalog

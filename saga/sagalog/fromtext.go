@@ -21,7 +21,7 @@ func (s *SQL) markTexts(encoded string, v, view any) string {
 	if v = fromtext.Join(v, view); s.cfg.Jackson {
 		v = withClasses(v)
 	}
-	return s.room.escaped(marked(v))
+	return s.limits.escaped(marked(v))
 }
 
 // marked encodes a value by hand, as encoding/json drops white space.

@@ -11,8 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Memory is a Store that forgets: for tests, and for sagas whose process may
-// lose them.
+// Memory is a Store that is not durable: for tests, and for sagas that may be lost with their process.
 type Memory struct {
 	mu          sync.Mutex
 	instances   map[string]*machine.Log

@@ -19,10 +19,10 @@ const purgeChunk = 150
 // purgePage is how many instances one statement looks at.
 const purgePage = 10 * purgeChunk
 
-// Purge deletes the instances that ended before a time, with all that the log has of them,
-// and returns how many there were. Instances inside others go with these. What an operator
-// may still have to put right stays: an instance that has failed half-way and is not undone.
-// It also deletes the nodes that own nothing and have been gone since that time, and for a day at least.
+// Purge deletes the instances that ended before a time, with all that the log has of them, and returns how many there
+// were. Instances inside others go with these. What an operator may still have to repair stays: an instance that has
+// failed half-way and is not undone. It also deletes the nodes that own nothing and have been gone since that time, and
+// for a day at least.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
@@ -35,7 +35,7 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 
 func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
 	// As a CASE, the condition tempts no database to read by another index than the primary key.
-	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.no() + ` AND gmt_end < ?
+	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
 	args := []any{s.stamp(before), string(machine.Succeeded), string(machine.Succeeded), string(machine.Failed)}
 	page := fmt.Sprintf("SELECT id, %s AS is_old FROM {p}state_machine_inst WHERE id > ? ORDER BY id LIMIT %d", old, purgePage)
@@ -70,8 +70,8 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 				return err
 			}
 		}
-		in, keys := list(ids)
-		ids, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id IN "+in+" AND "+condition+s.lock()),
+		in, keys := inList(ids)
+		ids, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE id IN "+in+" AND "+condition+s.forUpdate()),
 			append(keys, args...)...))
 		deleted = len(ids)
 		for err == nil && len(ids) > 0 {
@@ -82,8 +82,8 @@ func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args
 	return deleted, err
 }
 
-// no is false as the column is_running has it.
-func (s *SQL) no() string {
+// falseLiteral is false as the column is_running has it.
+func (s *SQL) falseLiteral() string {
 	if s.dialect == postgresql {
 		return "FALSE"
 	}
@@ -93,14 +93,14 @@ func (s *SQL) no() string {
 // deleteInstances deletes some of them, and returns the rest with those inside the deleted.
 func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (rest []string, err error) {
 	n := min(len(ids), purgeChunk)
-	in, args := list(ids[:n])
-	inside, err := s.instancesInside(ctx, c, ids[:n])
+	in, args := inList(ids[:n])
+	inside, err := s.nestedInstances(ctx, c, ids[:n])
 	if err != nil {
 		return nil, err
 	}
 	ends := make([]any, n)
 	for i, id := range args {
-		ends[i] = id.(string) + restSuffix
+		ends[i] = id.(string) + overflowSuffix
 	}
 	for _, d := range []struct {
 		from string
@@ -116,21 +116,21 @@ func (s *SQL) deleteInstances(ctx context.Context, c *sql.Conn, ids []string) (r
 	return append(inside, ids[n:]...), nil
 }
 
-// instancesInside returns the instances that the runs of some others have started. It lists their keys itself, since
+// nestedInstances returns the instances that the runs of some others have started. It lists their keys itself, since
 // a database may answer a join on a computed key with a scan.
-func (s *SQL) instancesInside(ctx context.Context, c *sql.Conn, ids []string) (inside []string, err error) {
+func (s *SQL) nestedInstances(ctx context.Context, c *sql.Conn, ids []string) (inside []string, err error) {
 	key := "machine_inst_id || ':' || id"
 	if s.dialect == mysql {
 		key = "CONCAT(machine_inst_id, ':', id)"
 	}
-	in, args := list(ids)
-	parents, err := texts(c.QueryContext(ctx, s.q("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
+	in, args := inList(ids)
+	parents, err := scanStrings(c.QueryContext(ctx, s.q("SELECT "+key+" FROM {p}state_inst WHERE machine_inst_id IN "+in), args...))
 	if err != nil {
 		return nil, err
 	}
 	for some := range slices.Chunk(parents, purgeChunk) {
-		in, args := list(some)
-		found, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
+		in, args := inList(some)
+		found, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IN "+in), args...))
 		if err != nil {
 			return nil, err
 		}
@@ -165,7 +165,7 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		}
 		err := s.inTx(ctx, func(c *sql.Conn) error {
 			// Whoever gives the node an instance holds this lock, so the next statement sees all that it owns.
-			_, err := texts(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.lock()), r.text("node")))
+			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), r.text("node")))
 			if err == nil {
 				_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
 					append(args, r.text("node"), epoch, until)...)

@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// texts reads a column of strings.
-func texts(rows *sql.Rows, err error) ([]string, error) {
+// scanStrings reads a column of strings.
+func scanStrings(rows *sql.Rows, err error) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -36,8 +36,9 @@ const instanceColumns = "id, machine_id, tenant_id, parent_id, business_key, gmt
 const rowColumns = "id, machine_inst_id, name, type, business_key, gmt_started, service_name, service_method, " +
 	"service_type, is_for_update, status, input_params, output_params, excep, gmt_end, state_id_compensated_for, state_id_retried_for"
 
-// settle waits until a commit that was not answered for is either done or not, which every other transaction of this node waits for.
-func (s *SQL) settle(ctx context.Context) error {
+// awaitPendingCommit waits until a commit with an unknown outcome has ended, so that a read sees the result. An empty
+// transaction does that, as each one locks this node's row.
+func (s *SQL) awaitPendingCommit(ctx context.Context) error {
 	if !s.pending.Load() {
 		return nil
 	}
@@ -49,7 +50,7 @@ func (s *SQL) settle(ctx context.Context) error {
 
 // Load implements Store.
 func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
 	logs, err := s.loadAll(ctx, []string{id}, false)
@@ -64,10 +65,10 @@ func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 
 // ByBusinessKey implements Store.
 func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.Log, error) {
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?"), key, tenant))
+	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?"), key, tenant))
 	if err == nil && len(ids) == 0 {
 		err = ErrNotFound
 	}
@@ -79,10 +80,10 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 
 // Children implements Store.
 func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := texts(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC"), parentID))
+	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC"), parentID))
 	if err != nil {
 		return nil, fmt.Errorf("saga log: instances of %s: %w", parentID, err)
 	}
@@ -94,7 +95,7 @@ func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
 	var all []*machine.Row
 	for len(ids) > 0 {
 		n := min(len(ids), loadChunk)
-		in, args := list(ids[:n])
+		in, args := inList(ids[:n])
 		err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+in+
 			" AND type = ? AND status = ? ORDER BY gmt_started, id", append(args, string(history.Signal), string(machine.Running)),
 			func(r *record) error { all = append(all, r.row()); return nil })
@@ -106,8 +107,8 @@ func (s *SQL) Signals(ctx context.Context, ids []string) ([]*machine.Row, error)
 	return all, nil
 }
 
-// list is the right side of an IN, and its parameters.
-func list(ids []string) (in string, args []any) {
+// inList is the right side of an IN, and its parameters.
+func inList(ids []string) (in string, args []any) {
 	for _, id := range ids {
 		args = append(args, id)
 	}
@@ -117,8 +118,8 @@ func list(ids []string) (in string, args []any) {
 // loadChunk is how many instances one SELECT reads.
 const loadChunk = 200
 
-// loadAll reads instances with their rows. With partly, values that cannot be read are left out: the other instances are not to
-// suffer from them.
+// loadAll reads instances with their rows. With partly, values that cannot be read are left out: the other instances
+// are not to suffer from them.
 func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
 	var all []*machine.Log
 	for len(ids) > 0 {
@@ -133,14 +134,14 @@ func (s *SQL) loadAll(ctx context.Context, ids []string, partly bool) ([]*machin
 }
 
 func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*machine.Log, error) {
-	in, args := list(ids)
+	in, args := inList(ids)
 	byID := make(map[string]*machine.Log, len(ids))
 	var all []*machine.Log
 	var rest []string
 	err := s.each(ctx, "SELECT "+instanceColumns+" FROM {p}state_machine_inst WHERE id IN "+in, args, func(r *record) error {
 		log := &machine.Log{Instance: r.instance()}
-		if strings.HasPrefix(r.text("end_params"), elsewhere) {
-			rest = append(rest, log.Instance.ID+restSuffix)
+		if strings.HasPrefix(r.text("end_params"), overflowMarker) {
+			rest = append(rest, log.Instance.ID+overflowSuffix)
 		}
 		byID[log.Instance.ID] = log
 		all = append(all, log)
@@ -165,16 +166,16 @@ func (s *SQL) loadChunk(ctx context.Context, ids []string, partly bool) ([]*mach
 	if err != nil {
 		return nil, err
 	}
-	return all, s.loadRest(ctx, byID, rest, partly)
+	return all, s.loadOverflow(ctx, byID, rest, partly)
 }
 
-// loadRest reads the variables that are longer than their column.
-func (s *SQL) loadRest(ctx context.Context, byID map[string]*machine.Log, ids []string, partly bool) error {
+// loadOverflow reads the variables that are longer than their column.
+func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, ids []string, partly bool) error {
 	if len(ids) == 0 {
 		return nil
 	}
 	texts := map[string]string{}
-	in, args := list(ids)
+	in, args := inList(ids)
 	err := s.each(ctx, "SELECT id, machine_inst_id, input_params FROM {p}state_inst WHERE machine_inst_id IN "+in+" ORDER BY id", args, func(r *record) error {
 		texts[r.text("machine_inst_id")] += r.text("input_params")
 		return nil
@@ -184,7 +185,7 @@ func (s *SQL) loadRest(ctx context.Context, byID map[string]*machine.Log, ids []
 	}
 	for id, text := range texts {
 		r := &record{columns: map[string]any{"end_params": text}}
-		i := byID[strings.TrimSuffix(id, restSuffix)].Instance
+		i := byID[strings.TrimSuffix(id, overflowSuffix)].Instance
 		i.EndParams, i.EndText = r.params("end_params"), r.textView("end_params")
 		if r.err != nil && !partly {
 			return fmt.Errorf("instance %s: %w", i.ID, r.err)
@@ -327,7 +328,7 @@ const definitionColumns = "id, tenant_id, app_name, name, status, gmt_create, ve
 
 // Define implements Store.
 func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
-	d.Content = s.room.escaped(d.Content)
+	d.Content = s.limits.escaped(d.Content)
 	old, err := s.Newest(ctx, d.Tenant, d.Name)
 	if err == nil && old.Version == d.Version && old.Content == d.Content {
 		return old, nil
@@ -343,8 +344,8 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	}
 	l := &changeList{s: s}
 	table := s.cfg.TablePrefix + "state_machine_def."
-	l.add(insertDefinition, nil, d.ID, d.Tenant, s.room.people(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
-		d.Content, null(d.RecoverStrategy), null(s.room.people(table+"comment_", d.Comment)))
+	l.add(insertDefinition, nil, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
+		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
 	if err = l.err; err == nil {
 		err = s.submit(ctx, &entry{changes: l.all, done: make(chan error, 1)})
 	}
@@ -385,10 +386,10 @@ func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (
 // Read returns an instance and its definition without joining the node that cfg
 // names: for tools that look and change nothing.
 func Read(ctx context.Context, cfg Config, id string) (*machine.Log, Definition, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.applyDefaults(); err != nil {
 		return nil, Definition{}, err
 	}
-	s := &SQL{cfg: cfg, room: unlimited}
+	s := &SQL{cfg: cfg, limits: unlimited}
 	if err := s.probe(ctx); err != nil {
 		return nil, Definition{}, err
 	}

@@ -47,7 +47,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 				args = append(args, id, s.stamp(instances[id]))
 			}
 			where := strings.TrimSuffix(strings.Repeat("id = ? AND gmt_updated = ? OR ", len(ids)), " OR ")
-			unchanged, err := texts(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
+			unchanged, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
 			if err != nil {
 				return err
 			}
@@ -65,7 +65,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 
 // Released implements Releaser.
 func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
-	found, err := texts(s.cfg.DB.QueryContext(ctx,
+	found, err := scanStrings(s.cfg.DB.QueryContext(ctx,
 		s.q("SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder),
 		id, s.placeholder()))
 	if err != nil {
@@ -79,7 +79,7 @@ func (s *SQL) AdoptExcept(refused func(id string) bool) { s.refused.Store(&refus
 
 // releasedByOthers lists the instances that other nodes have released and this one may be able to run.
 func (s *SQL) releasedByOthers(ctx context.Context) (ids []string, err error) {
-	able, refused := s.able.Load(), s.refused.Load()
+	able, refused := s.canRun.Load(), s.refused.Load()
 	byDefinition := map[string][]string{}
 	err = s.each(ctx, "SELECT i.id, i.machine_id FROM qiao_saga_owner o "+
 		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? "+

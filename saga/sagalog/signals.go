@@ -14,7 +14,7 @@ func (s *SQL) ReadsSignalsFor(store Store) bool { return store == s }
 
 // Instance implements SignalReader.
 func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance, err error) {
-	if err := s.settle(ctx); err != nil {
+	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
 	err = s.each(ctx, "SELECT id, machine_id, status, compensation_status, is_running FROM {p}state_machine_inst WHERE id = ?",
@@ -32,8 +32,8 @@ func (s *SQL) Instance(ctx context.Context, id string) (found *machine.Instance,
 func (s *SQL) SignalsNamed(ctx context.Context, ids, names []string) (all []*machine.Row, err error) {
 	for ids := range slices.Chunk(ids, loadChunk) {
 		for names := range slices.Chunk(names, loadChunk) {
-			instances, args := list(ids)
-			named, more := list(names)
+			instances, args := inList(ids)
+			named, more := inList(names)
 			err := s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE machine_inst_id IN "+instances+
 				" AND name IN "+named+" AND type = 'Signal' AND status = 'RU' ORDER BY gmt_started, id", append(args, more...),
 				func(r *record) error { all = append(all, r.row()); return nil })

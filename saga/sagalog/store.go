@@ -17,15 +17,14 @@ var (
 	// ErrValue: the log cannot take a value, such as a text that is longer than its
 	// column. Trying again does not help.
 	ErrValue = errors.New("the log cannot take this value")
-	// ErrUnreadable: the log has a value that nobody can read. Somebody has to put it right.
+	// ErrUnreadable: a value in the log is corrupt, and must be repaired by hand.
 	ErrUnreadable = errors.New("the log has a value that cannot be read")
 	// ErrTaken: another engine has taken the instance over since it was read.
 	ErrTaken = errors.New("another engine has taken the instance over")
-	// ErrUnanswered: the connection broke over the commit, so that what was to be
-	// written may have been.
+	// ErrUnanswered: the connection broke during the commit, so its outcome is unknown.
 	ErrUnanswered = errors.New("whether it was written is unknown")
-	// ErrFenced: another process has taken over all that this one ran. Nothing is
-	// written any more; start the engine again. One that was taken for dead begins anew by itself.
+	// ErrFenced: another process has taken over this one's sagas, and its writes are refused. An engine that was
+	// considered dead rejoins by itself; one whose node name was taken must be restarted.
 	ErrFenced = errors.New("another process runs under this node's name, or has taken over from it")
 )
 
@@ -47,10 +46,9 @@ const (
 
 // Store is where an engine keeps its log. All methods may be called concurrently.
 type Store interface {
-	// Write makes a Batch durable, all of it or nothing. With ErrExists, ErrValue,
-	// ErrTaken and ErrFenced nothing was written. After any other error it may have been;
-	// Load tells. With ErrUnanswered the engine looks there even if the Batch was an
-	// instance's first.
+	// Write makes a Batch durable, all of it or nothing. With ErrExists, ErrValue, ErrTaken and ErrFenced nothing was
+	// written. After any other error it may have been; check with Load. With ErrUnanswered the engine looks there even
+	// if the Batch was an instance's first.
 	Write(ctx context.Context, b *machine.Batch) error
 	// Load reads an instance.
 	Load(ctx context.Context, id string) (*machine.Log, error)
@@ -65,8 +63,7 @@ type Store interface {
 	// Interrupted returns the instances that this node was running when it
 	// stopped, without those inside others.
 	Interrupted(ctx context.Context) ([]*machine.Log, error)
-	// Adopt takes over what nodes that have died were running, and returns it. It may wait for
-	// a node's sign of life.
+	// Adopt takes over what nodes that have died were running, and returns it. It may wait for a node's heartbeat.
 	Adopt(ctx context.Context) ([]*machine.Log, error)
 	// Define stores a definition, unless the newest of its name and tenant has
 	// the same version and content. It returns the one that is in force.
@@ -74,11 +71,11 @@ type Store interface {
 	// Newest returns the newest definition of a name; ByID a certain one.
 	Newest(ctx context.Context, tenant, name string) (Definition, error)
 	ByID(ctx context.Context, id string) (Definition, error)
-	// Close ends the Store's own work. What was not written is not.
+	// Close stops the Store. Queued writes are dropped.
 	Close() error
 }
 
-// Checker is a Store that can tell beforehand what it does not take.
+// Checker is a Store that can check values against its limits without writing them.
 type Checker interface {
 	// Check returns an error that wraps ErrValue if Write would refuse a value of the
 	// Batch.
@@ -90,7 +87,7 @@ type Local interface {
 	Location() *time.Location
 }
 
-// Returning is a Store whose process may begin anew after another node has taken it for dead.
+// Returning is a Store that can rejoin after another node has considered it dead.
 type Returning interface {
 	// Return ends ErrFenced, unless a newer process has this node's name. Write refuses contexts that ended before.
 	Return(ctx context.Context) error

@@ -19,7 +19,7 @@ func (s *SQL) encode(v any) (string, error) {
 		return "", fmt.Errorf("%w: %w", ErrValue, err)
 	}
 	written, _ := text.(string)
-	return s.room.escaped(written), nil
+	return s.limits.escaped(written), nil
 }
 
 // encodeValue writes parameters as JSON. Seata's standard parser, fastjson, reads it
@@ -119,7 +119,7 @@ func namesClass(v any) bool {
 	return strings.Contains(s, ".") && javaClass.MatchString(s)
 }
 
-// isClass goes by the large letter, too: texts of an application may look like packages.
+// isClass goes by the capital letter, too: texts of an application may look like packages.
 func isClass(s string) bool {
 	if name := s[strings.LastIndexByte(s, '.')+1:]; name == "" || name[0] < 'A' || name[0] > 'Z' {
 		return false

@@ -18,10 +18,10 @@ const maxGroup = 512
 type entry struct {
 	changes   []change
 	heartbeat bool
-	// epoch is the node's when somebody wanted to write it.
+	// epoch is the node's epoch when the entry was submitted.
 	epoch int64
 	done  chan error
-	// until is when nobody waits for an entry any longer that writes nothing.
+	// until cancels the wait for an entry that writes nothing.
 	until <-chan struct{}
 }
 
@@ -38,7 +38,7 @@ func (s *SQL) Write(ctx context.Context, b *machine.Batch) error {
 	return err
 }
 
-// disown keeps Interrupted from returning an instance that an engine of Java has taken over, which leaves it under this
+// disown keeps Interrupted from returning an instance that a Java engine has taken over, which leaves it under this
 // node's name. A row with an older time was not taken over: the database has lost what was written last.
 func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
 	i, known := b.Instance(), b.Instance().Updated
@@ -88,8 +88,8 @@ func nothingWritten(ctx context.Context) error {
 	return fmt.Errorf("saga log: nothing was written: %w", context.Cause(ctx))
 }
 
-// writeAll is the writer: whatever waits shares the next transaction.
-func (s *SQL) writeAll(ctx context.Context) {
+// writeLoop is the group commit: all waiting entries share the next transaction.
+func (s *SQL) writeLoop(ctx context.Context) {
 	w := &connection{store: s, prepared: map[string]*sql.Stmt{}}
 	defer w.drop()
 	for {
@@ -113,9 +113,8 @@ func (s *SQL) writeAll(ctx context.Context) {
 	}
 }
 
-// writeGroup writes the entries together. If that fails it writes each alone, so
-// that one that cannot be written does not take the others with it; but not what
-// may have been written.
+// writeGroup writes the entries in one transaction. If that has certainly failed it writes them one by one, so that a
+// bad entry does not fail the others.
 func (s *SQL) writeGroup(ctx context.Context, w *connection, group []*entry) {
 	err := w.write(ctx, group)
 	if err == nil || len(group) == 1 || errors.Is(err, ErrUnanswered) || ctx.Err() != nil {
@@ -185,7 +184,7 @@ func (w *connection) write(ctx context.Context, group []*entry) error {
 func (w *connection) apply(ctx context.Context, group []*entry) error {
 	s := w.store
 	var epoch int64
-	fence, err := w.statement(ctx, "SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.lock())
+	fence, err := w.statement(ctx, "SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.forUpdate())
 	if err != nil {
 		return err
 	}
@@ -215,14 +214,14 @@ func (w *connection) applyKinds(ctx context.Context, byKind *[changeKinds][]chan
 		return err
 	}
 	for kind := guardInstance + 1; kind < changeKinds; kind++ {
-		if forms[kind].inserts() {
-			if err := w.insert(ctx, forms[kind], byKind[kind]); err != nil {
+		if templates[kind].inserts() {
+			if err := w.insert(ctx, templates[kind], byKind[kind]); err != nil {
 				return err
 			}
 			continue
 		}
 		for _, c := range byKind[kind] {
-			if err := w.exec(ctx, c, forms[kind].text(1)); err != nil {
+			if err := w.exec(ctx, c, templates[kind].text(1)); err != nil {
 				return err
 			}
 		}
@@ -233,8 +232,7 @@ func (w *connection) applyKinds(ctx context.Context, byKind *[changeKinds][]chan
 // maxRows bounds the rows of one INSERT or SELECT.
 const maxRows = 32
 
-// guard finds out whether all instances are as they were, and keeps others from
-// taking them up until the transaction has ended.
+// guard checks that no other engine has restarted the instances, and locks them until the transaction ends.
 func (w *connection) guard(ctx context.Context, changes []change) error {
 	const one = "id = ? AND gmt_updated = ?"
 	for n := maxRows; len(changes) > 0; n /= 2 {
@@ -244,11 +242,11 @@ func (w *connection) guard(ctx context.Context, changes []change) error {
 				args = append(args, c.args...)
 			}
 			where := strings.TrimSuffix(strings.Repeat(one+" OR ", n), " OR ")
-			statement, err := w.statement(ctx, "SELECT id FROM {p}state_machine_inst WHERE "+where+w.store.lock())
+			statement, err := w.statement(ctx, "SELECT id FROM {p}state_machine_inst WHERE "+where+w.store.forUpdate())
 			if err != nil {
 				return err
 			}
-			found, err := texts(statement.QueryContext(ctx, args...))
+			found, err := scanStrings(statement.QueryContext(ctx, args...))
 			if err != nil {
 				return err
 			}
@@ -261,9 +259,9 @@ func (w *connection) guard(ctx context.Context, changes []change) error {
 }
 
 // insert writes rows with few statements.
-func (w *connection) insert(ctx context.Context, f form, rows []change) error {
+func (w *connection) insert(ctx context.Context, f template, rows []change) error {
 	for len(rows) > 0 {
-		n := w.store.together(rows)
+		n := w.store.rowsPerInsert(rows)
 		args := make([]any, 0, n*len(f.columns))
 		for _, r := range rows[:n] {
 			args = append(args, r.args...)
@@ -276,9 +274,9 @@ func (w *connection) insert(ctx context.Context, f form, rows []change) error {
 	return nil
 }
 
-// together is how many of the rows one INSERT takes: a power of two, so that few
-// different statements are prepared, and no more than a packet has room for.
-func (s *SQL) together(rows []change) int {
+// rowsPerInsert is how many of the rows one INSERT takes: a power of two, so that few different statements are
+// prepared, and no more than a packet has space for.
+func (s *SQL) rowsPerInsert(rows []change) int {
 	n := maxRows
 	for ; n > 1; n /= 2 {
 		if n > len(rows) {
@@ -288,7 +286,7 @@ func (s *SQL) together(rows []change) int {
 		for _, r := range rows[:n] {
 			all += size(r.args)
 		}
-		if all <= s.room.packet {
+		if all <= s.limits.packet {
 			break
 		}
 	}
@@ -305,16 +303,16 @@ func (w *connection) exec(ctx context.Context, c change, text string) error {
 		return err
 	}
 	n, err := result.RowsAffected()
-	if err == nil && n == 0 && !w.there(ctx, c) {
+	if err == nil && n == 0 && !w.rowExists(ctx, c) {
 		return c.unmatched
 	}
 	return err
 }
 
-// there tells whether the row of an UPDATE exists: MySQL counts one whose values were
-// the same already as not changed.
-func (w *connection) there(ctx context.Context, c change) bool {
-	f := forms[c.kind]
+// rowExists reports whether the row of an UPDATE exists: MySQL counts one whose values were the same already as not
+// changed.
+func (w *connection) rowExists(ctx context.Context, c change) bool {
+	f := templates[c.kind]
 	statement, err := w.statement(ctx, "SELECT 1 FROM "+f.table+f.where())
 	if err != nil {
 		return false

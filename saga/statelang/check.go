@@ -9,20 +9,20 @@ import (
 // check holds a machine to the rules between its states.
 func (p *parser) check(m *Machine) {
 	if m.States[m.StartState] == nil {
-		p.add(m, &p.problems, "$.StartState", "there is no state %q%s", m.StartState, near(m, m.StartState))
+		p.add(m, &p.problems, "$.StartState", "there is no state %q%s", m.StartState, suggest(m, m.StartState))
 	}
 	for _, name := range m.Order {
 		s := m.States[name]
 		for _, r := range s.Successors() {
 			if m.States[r.State] == nil {
-				p.add(m, &p.problems, r.Path, "there is no state %q%s", r.State, near(m, r.State))
+				p.add(m, &p.problems, r.Path, "there is no state %q%s", r.State, suggest(m, r.State))
 			}
 		}
 		if s.CompensateState != "" {
 			undo := m.States[s.CompensateState]
 			switch {
 			case undo == nil: // Seata reads such a machine, and one of its own tests has one
-				p.add(m, &p.warnings, s.Path+".CompensateState", "there is no state %q%s: a compensation will stop at this state and not succeed", s.CompensateState, near(m, s.CompensateState))
+				p.add(m, &p.warnings, s.Path+".CompensateState", "there is no state %q%s: a compensation will stop at this state and not succeed", s.CompensateState, suggest(m, s.CompensateState))
 			case !undo.IsTask():
 				p.add(m, &p.problems, s.Path+".CompensateState", "%q is a %s; a compensation is a task", s.CompensateState, undo.Type)
 			}
@@ -40,8 +40,8 @@ func (p *parser) add(m *Machine, list *[]Problem, path, format string, args ...a
 	*list = append(*list, m.Problem(path, fmt.Sprintf(format, args...)))
 }
 
-// near suggests the state that differs in letter case only.
-func near(m *Machine, name string) string {
+// suggest suggests the state that differs in letter case only.
+func suggest(m *Machine, name string) string {
 	for _, other := range m.Order {
 		if strings.EqualFold(other, name) {
 			return "; did you mean \"" + other + "\"?"

@@ -1,11 +1,6 @@
-// Package statelang reads Seata's JSON language of state machines.
+// Package statelang parses Seata's JSON language of state machines, and the files that Seata's designer saves.
 //
-// Job: text to a Machine, or a list of Problems that each name the JSON path,
-// the line and the remedy; the rules that hold of every machine.
-// Owner: saga registers what it parses; cmd/qiao prints the Problems.
-// It must not know: expressions, how a machine is run, where it is kept.
-//
-// The language is that of org.apache.seata.saga.statelang.parser: its state
-// types, keys and defaults, and the layout that Seata's designer saves (an
-// object with nodes and edges), which becomes a Machine too.
+// [Parse] returns a [Machine], or an [Error] in which each [Problem] has its JSON path, line and remedy. State types,
+// keys and defaults are those of org.apache.seata.saga.statelang.parser. Parse does not check expressions;
+// saga.Engine.Define and machine.Compile do.
 package statelang

@@ -69,7 +69,7 @@ type State struct {
 	// ServiceTask.
 	ServiceName, ServiceMethod, ServiceType string
 	ParameterTypes                          []string
-	// Async: the machine goes on without waiting for the service.
+	// Async: the machine continues without waiting for the service.
 	Async bool
 	// ScriptTask.
 	ScriptType, ScriptContent string
@@ -82,7 +82,7 @@ type State struct {
 	ErrorCode, Message string
 }
 
-// Task is what tasks have in common: services, scripts and machines in machines.
+// Task is what tasks have in common: services, scripts and nested machines.
 type Task struct {
 	// CompensateState undoes the task. A task that has one is ForUpdate.
 	CompensateState string
@@ -146,7 +146,7 @@ type Loop struct {
 	CompletionCondition string
 }
 
-// IsTask tells whether runs of the state have input and output.
+// IsTask reports whether runs of the state have input and output.
 func (s *State) IsTask() bool {
 	switch s.Type {
 	case ServiceTask, ScriptTask, SubStateMachine, CompensateSubMachine:
@@ -159,8 +159,7 @@ func (s *State) IsTask() bool {
 // SubStateMachine without a CompensateState of its own, as in Seata.
 const implicitCompensation = "_compensate_sub_machine_state_"
 
-// Implicit tells whether the state stands in no text: the compensation of a
-// SubStateMachine.
+// Implicit reports whether the state stands in no text: the compensation of a SubStateMachine.
 func (s *State) Implicit() bool {
 	return s.Type == CompensateSubMachine && len(s.Name) > len(implicitCompensation) &&
 		s.Name[:len(implicitCompensation)] == implicitCompensation

@@ -12,9 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/expression"
 )
 
-// Parse reads a definition, also from a file in UTF-16 or with a byte-order mark. A
-// returned error is an *Error with every problem found, so that all can be mended at
-// once.
+// Parse reads a definition, also from a file in UTF-16 or with a byte-order mark. A returned error is an *Error with
+// every problem found, so that all can be fixed at once.
 func Parse(data []byte) (*Machine, error) {
 	text, err := textfile.Decode(data)
 	if err == nil {
@@ -44,7 +43,7 @@ func behaviour(m Machine) Machine {
 }
 
 func parse(text []byte) (*Machine, error) {
-	plain := strict(text)
+	plain := toStrictJSON(text)
 	root, problem := read(plain)
 	if problem != nil {
 		return nil, &Error{Problems: []Problem{*problem}}
@@ -68,8 +67,8 @@ func parse(text []byte) (*Machine, error) {
 	return m, nil
 }
 
-// ParseStored reads a definition from a saga log. The release of format 1 stored files that are not UTF-8, and read each such
-// byte as U+FFFD, as the conversion to runes does.
+// ParseStored reads a definition from a saga log. The release of format 1 stored files that are not UTF-8, and read
+// each such byte as U+FFFD, as the conversion to runes does.
 func ParseStored(content string) (*Machine, error) { return Parse([]byte(string([]rune(content)))) }
 
 // parser collects problems; what cannot be read becomes a zero value.

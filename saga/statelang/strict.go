@@ -2,9 +2,9 @@ package statelang
 
 import "bytes"
 
-// strict puts spaces for what Seata's parser reads over in JSON: comments, and commas
-// that nothing follows. All else keeps its place.
-func strict(text []byte) []byte {
+// toStrictJSON replaces comments and trailing commas, which Seata's parser accepts, with spaces. All offsets stay the
+// same.
+func toStrictJSON(text []byte) []byte {
 	text = bytes.Clone(text)
 	comma := -1 // the last one, while only space has followed it
 	for i := 0; i < len(text); i++ {

@@ -17,21 +17,23 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// ended is how a call ended. With stop that is not known: the log has an outage, or this process cannot make the call.
-type ended struct {
+// completion is the outcome of a call. With stop there is no Result: the log has an outage, or this process cannot make
+// the call.
+type completion struct {
 	machine.Result
 	stop error
 }
 
-// stopsFor reports whether an error stops the saga, to go on later or on another node. One that is not in the log has no later.
-func (t *tasks) stopsFor(err error) bool {
+// stopsFor reports whether an error stops the saga, to be resumed later or on another node. A saga that is not logged
+// cannot be resumed.
+func (t *runner) stopsFor(err error) bool {
 	return t.x.Machine().Persist && (driver.IsOutage(err) || errors.As(err, new(refusal)))
 }
 
 // call makes a call and returns its result.
-func (t *tasks) call(ctx context.Context, c machine.Call) ended {
+func (t *runner) call(ctx context.Context, c machine.Call) completion {
 	if err := t.check(c); err != nil {
-		return ended{stop: err}
+		return completion{stop: err}
 	}
 	result := machine.Result{Row: c.Row}
 	var output, view any
@@ -47,7 +49,7 @@ func (t *tasks) call(ctx context.Context, c machine.Call) ended {
 	default:
 		output, view, err = t.service(ctx, c)
 		if _, refused := err.(refusal); refused {
-			return ended{stop: err}
+			return completion{stop: err}
 		}
 	}
 	if err == nil {
@@ -60,11 +62,11 @@ func (t *tasks) call(ctx context.Context, c machine.Call) ended {
 	if err != nil {
 		result.Failure = t.FailureOf(err)
 	}
-	return ended{Result: result}
+	return completion{Result: result}
 }
 
 // loggable turns a result into what the log would give back.
-func (t *tasks) loggable(output any) (any, error) {
+func (t *runner) loggable(output any) (any, error) {
 	v, err := plainCopy(output)
 	if err != nil {
 		return nil, err
@@ -86,7 +88,7 @@ func (t *tasks) loggable(output any) (any, error) {
 }
 
 // service calls a service, again after the errors that the state's Retry names. view is the result's text view.
-func (t *tasks) service(ctx context.Context, c machine.Call) (output, view any, err error) {
+func (t *runner) service(ctx context.Context, c machine.Call) (output, view any, err error) {
 	s := c.State
 	if s.CompensateState != "" {
 		ctx = t.Compensated(ctx)
@@ -117,10 +119,10 @@ func (t *tasks) service(ctx context.Context, c machine.Call) (output, view any, 
 
 func codeOf(state string) string { return "the code of state " + state }
 
-func (t *tasks) attempt(ctx context.Context, r driver.Request) (output, view any, err error) {
+func (t *runner) attempt(ctx context.Context, r driver.Request) (output, view any, err error) {
 	var answered atomic.Pointer[any] // a service may use its context in several goroutines
 	texts := fromtext.Call{SetResult: func(view any) { answered.Store(&view) }}
-	r.Input, texts.Input = fromtext.Split(cloned(r.Input).([]any))
+	r.Input, texts.Input = fromtext.Split(deepCopy(r.Input).([]any))
 	err = t.Guard(ctx, r.Call, codeOf(r.Call.State), func(ctx context.Context) (err error) {
 		output, err = t.invoke(fromtext.NewContext(ctx, texts), r)
 		return err
@@ -131,27 +133,27 @@ func (t *tasks) attempt(ctx context.Context, r driver.Request) (output, view any
 	return output, view, err
 }
 
-// cloned copies an argument. Code of the application may change what it gets, and neither the saga's variables nor another attempt are
-// to change with it.
-func cloned(v any) any {
+// deepCopy copies an argument. Application code may change what it gets, and neither the saga's variables nor another
+// attempt are to change with it.
+func deepCopy(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		own := maps.Clone(v)
 		for key, item := range own {
-			own[key] = cloned(item)
+			own[key] = deepCopy(item)
 		}
 		return own
 	case []any:
 		own := slices.Clone(v)
 		for i, item := range own {
-			own[i] = cloned(item)
+			own[i] = deepCopy(item)
 		}
 		return own
 	}
 	return v
 }
 
-func (t *tasks) invoke(ctx context.Context, r driver.Request) (any, error) {
+func (t *runner) invoke(ctx context.Context, r driver.Request) (any, error) {
 	if invoker := t.Invokers[r.Type]; invoker != nil {
 		return invoker.Invoke(ctx, r)
 	}
@@ -164,13 +166,13 @@ func (t *tasks) invoke(ctx context.Context, r driver.Request) (any, error) {
 
 // script runs a script. As in Seata its variables are the keys of the first input;
 // those that have no value are null.
-func (t *tasks) script(ctx context.Context, c machine.Call) (any, error) {
+func (t *runner) script(ctx context.Context, c machine.Call) (any, error) {
 	variables := map[string]any{}
 	if len(c.State.Input) > 0 {
 		names, _ := c.State.Input[0].(map[string]any)
 		values, _ := c.Input[0].(map[string]any)
 		for name := range names {
-			variables[name] = cloned(values[name])
+			variables[name] = deepCopy(values[name])
 		}
 	}
 	if run := t.Scripts[c.State.ScriptType]; run != nil {
@@ -188,7 +190,7 @@ func (t *tasks) script(ctx context.Context, c machine.Call) (any, error) {
 	return script.Run(variables)
 }
 
-// firstMap is the parameters of a machine in a machine.
+// firstMap is the parameters of a nested machine.
 func firstMap(input []any) map[string]any {
 	if len(input) > 0 {
 		m, _ := input[0].(map[string]any)
@@ -197,23 +199,22 @@ func firstMap(input []any) map[string]any {
 	return nil
 }
 
-// runChild runs a machine in the machine, or goes on with the one that an earlier
-// run of the state has begun.
-func (t *tasks) runChild(ctx context.Context, c machine.Call) ended {
+// runChild runs a nested machine, or continues the one that an earlier run of the state has begun.
+func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
 	x, err := t.child(ctx, c)
 	if t.stopsFor(err) {
-		return ended{stop: err}
+		return completion{stop: err}
 	}
 	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
 		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
 		if errors.Is(err, machine.ErrDenied) { // the run that is repeated tells how it stands
 			result.Status = c.Origin.Status
 		}
-		return ended{Result: result}
+		return completion{Result: result}
 	}
 	i := x.Instance
 	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {
-		return ended{Result: machine.Result{Row: c.Row, Failure: f}}
+		return completion{Result: machine.Result{Row: c.Row, Failure: f}}
 	}
 	status := machine.Unknown
 	switch {
@@ -230,18 +231,18 @@ func (t *tasks) runChild(ctx context.Context, c machine.Call) ended {
 	if x.HasChanged() {
 		output[machine.VarSubChanged] = true
 	}
-	return ended{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
+	return completion{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
 }
 
 // child returns the inner execution at its end; with an error it may be nil.
-func (t *tasks) child(ctx context.Context, c machine.Call) (*machine.Execution, error) {
+func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution, error) {
 	if c.Mode != machine.Starting {
 		ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
 		if err != nil {
 			return nil, err
 		}
 		if len(ids) > 0 {
-			if x, err := t.goOn(ctx, ids[0], c); x != nil || err != nil {
+			if x, err := t.resumeChild(ctx, ids[0], c); x != nil || err != nil {
 				return x, err
 			}
 		}
@@ -253,7 +254,7 @@ func (t *tasks) child(ctx context.Context, c machine.Call) (*machine.Execution, 
 	if err != nil {
 		return nil, err
 	}
-	if err := t.e.ready(p.Machine); err != nil {
+	if err := t.e.checkServices(p.Machine); err != nil {
 		if t.leavesToOthers(c) {
 			err = refusal{err}
 		}
@@ -265,8 +266,8 @@ func (t *tasks) child(ctx context.Context, c machine.Call) (*machine.Execution, 
 	return t.inner(ctx, x, x.Begin(time.Now()))
 }
 
-// begun reads an inner instance.
-func (t *tasks) begun(ctx context.Context, id string) (*machine.Execution, error) {
+// loadChild reads an inner instance.
+func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, error) {
 	log, d, err := t.Log().Load(ctx, id)
 	if err != nil {
 		return nil, err
@@ -274,10 +275,10 @@ func (t *tasks) begun(ctx context.Context, id string) (*machine.Execution, error
 	return t.e.reload(log, d)
 }
 
-// goOn takes up an inner instance that has begun. It returns nil if that was undone
-// before, and another one is to begin.
-func (t *tasks) goOn(ctx context.Context, id string, c machine.Call) (*machine.Execution, error) {
-	x, err := t.begun(ctx, id)
+// resumeChild resumes an inner instance that has begun. It returns nil if that was undone before, and another one is to
+// begin.
+func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*machine.Execution, error) {
+	x, err := t.loadChild(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -300,30 +301,30 @@ func (t *tasks) goOn(ctx context.Context, id string, c machine.Call) (*machine.E
 }
 
 // inner drives an inner execution within the call of the outer one.
-func (t *tasks) inner(ctx context.Context, x *machine.Execution, step machine.Step) (*machine.Execution, error) {
-	in := &tasks{Transaction: driver.Transaction{Driver: t.Driver, XID: t.XID, Machine: x.Machine().Name}, e: t.e, x: x, depth: t.depth + 1}
+func (t *runner) inner(ctx context.Context, x *machine.Execution, step machine.Step) (*machine.Execution, error) {
+	in := &runner{Transaction: driver.Transaction{Driver: t.Driver, XID: t.XID, Machine: x.Machine().Name}, e: t.e, x: x, depth: t.depth + 1}
 	if t.earlier != nil {
 		in.earlier = t.e.earlierBuild(x, t.earlier)
 	}
 	if err := in.commit(ctx, &step); err != nil {
 		return nil, err
 	}
-	return x, in.follow(ctx, step)
+	return x, in.drive(ctx, step)
 }
 
 // undoChild compensates the machine that a state has run.
-func (t *tasks) undoChild(ctx context.Context, c machine.Call) ended {
-	result := ended{Result: machine.Result{Row: c.Row}}
+func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
+	result := completion{Result: machine.Result{Row: c.Row}}
 	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
 	if err == nil && len(ids) == 0 {
-		if err = t.neverBegan(ctx, c.Origin); err == nil {
+		if err = t.checkNeverBegan(ctx, c.Origin); err == nil {
 			result.Status = machine.Succeeded
 			return result
 		}
 	}
 	var x *machine.Execution
 	if err == nil {
-		x, err = t.begun(ctx, ids[0])
+		x, err = t.loadChild(ctx, ids[0])
 	}
 	var step machine.Step
 	if err == nil {
@@ -333,7 +334,7 @@ func (t *tasks) undoChild(ctx context.Context, c machine.Call) ended {
 		x, err = t.inner(ctx, x, step)
 	}
 	if t.stopsFor(err) {
-		return ended{stop: err}
+		return completion{stop: err}
 	}
 	if err != nil && !errors.Is(err, machine.ErrDone) && !errors.Is(err, driver.ErrFault) {
 		result.Failure = t.FailureOf(err)
@@ -343,8 +344,8 @@ func (t *tasks) undoChild(ctx context.Context, c machine.Call) ended {
 	return result
 }
 
-// neverBegan returns an error if the machine of a run may have done something although it is not in the log.
-func (t *tasks) neverBegan(ctx context.Context, run *machine.Row) error {
+// checkNeverBegan returns an error if the machine of a run may have done something although it is not in the log.
+func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
 	name, _ := run.State()
 	p, err := t.e.named(ctx, t.x.Machine().States[name].StateMachineName)
 	if errors.Is(err, sagalog.ErrNotFound) {

@@ -20,13 +20,13 @@ func (r refusal) Unwrap() error { return r.error }
 
 // leavesToOthers reports whether a call that cannot reach its service is refused instead of failed. A saga that is
 // started or forwarded fails, so that it can still be undone if no node has the service.
-func (t *tasks) leavesToOthers(c machine.Call) bool {
+func (t *runner) leavesToOthers(c machine.Call) bool {
 	return t.earlier != nil && (c.Mode == machine.Recovering || c.State.ForCompensation)
 }
 
 // check returns a refusal if this process lacks the code for a call, or would read its values differently than the
 // code that began the saga. A call without a Row is only foreseen.
-func (t *tasks) check(c machine.Call) error {
+func (t *runner) check(c machine.Call) error {
 	if t.earlier == nil {
 		return nil
 	}
@@ -43,7 +43,7 @@ func (t *tasks) check(c machine.Call) error {
 	return nil
 }
 
-func (t *tasks) checkAll(calls []machine.Call) error {
+func (t *runner) checkAll(calls []machine.Call) error {
 	for _, c := range calls {
 		if err := t.check(c); err != nil {
 			return err
@@ -52,7 +52,7 @@ func (t *tasks) checkAll(calls []machine.Call) error {
 	return nil
 }
 
-func (t *tasks) checkTypes(c machine.Call, f *function) error {
+func (t *runner) checkTypes(c machine.Call, f *function) error {
 	id, m, s := t.x.Instance.ID, t.x.Machine(), c.State
 	if name := t.earlier.lostResult(m, s, f); name != "" {
 		return fmt.Errorf("the saga's definition reads the field %q, which %v does not have", name, f.result)
@@ -95,7 +95,7 @@ func (e *Engine) checkLog(ctx context.Context, log *machine.Log, d sagalog.Defin
 	if err != nil {
 		return err
 	}
-	t := e.tasks(x)
+	t := e.newRunner(x)
 	t.earlier, t.dryRun = e.earlierBuild(x, outer), true
 	all := []error{t.checkAll(append(x.Outstanding(), x.Ahead()...))}
 	for _, r := range x.Rows {

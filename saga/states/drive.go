@@ -12,34 +12,34 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// tasks carries out the steps of one execution.
-type tasks struct {
+// runner carries out the steps of one execution.
+type runner struct {
 	driver.Transaction
 	e *Engine
 	x *machine.Execution
 	// depth is how many machines this one is inside of.
 	depth int
-	// earlier is nil unless the saga was taken up from the log.
+	// earlier is nil unless the saga was resumed from the log.
 	earlier *build
 	// dryRun is set by Check, which also reports what is only suspicious.
 	dryRun bool
 }
 
-// maxDepth bounds machines in machines, which may run each other without end.
+// maxDepth bounds nested machines, which may run each other without end.
 const maxDepth = 100
 
-func (e *Engine) tasks(x *machine.Execution) *tasks {
-	return &tasks{Transaction: e.TransactionOf(x.Instance, x.Machine().Name, x.Machine().Persist), e: e, x: x}
+func (e *Engine) newRunner(x *machine.Execution) *runner {
+	return &runner{Transaction: e.TransactionOf(x.Instance, x.Machine().Name, x.Machine().Persist), e: e, x: x}
 }
 
 // launch drives an instance whose first step is committed, or was not answered.
-func (t *tasks) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
-	return t.Run(life, t.x.Instance.ID, unanswered, func() error { return t.follow(life, step) }, func() *driver.Saga { return outcome(t.x) })
+func (t *runner) launch(life context.Context, step machine.Step, unanswered error) *driver.Run {
+	return t.Run(life, t.x.Instance.ID, unanswered, func() error { return t.drive(life, step) }, func() *driver.Saga { return outcome(t.x) })
 }
 
-// follow makes the calls of committed steps until the execution has ended.
-func (t *tasks) follow(ctx context.Context, step machine.Step) error {
-	results := make(chan ended)
+// drive makes the calls of committed steps until the execution has ended.
+func (t *runner) drive(ctx context.Context, step machine.Step) error {
+	results := make(chan completion)
 	active := 0
 	defer func() { // calls that an end did not wait for, and those of a saga that stops
 		for ; active > 0; active-- {
@@ -49,8 +49,8 @@ func (t *tasks) follow(ctx context.Context, step machine.Step) error {
 	for !step.Ended {
 		active += len(step.Calls)
 		for _, c := range step.Calls {
-			broken := ended{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(driver.ErrBrokeOff)}}
-			driver.Go(results, broken, func() ended { return t.call(ctx, c) })
+			broken := completion{Result: machine.Result{Row: c.Row, Failure: t.FailureOf(driver.ErrBrokeOff)}}
+			driver.Go(results, broken, func() completion { return t.call(ctx, c) })
 		}
 		result := <-results
 		active--
@@ -71,10 +71,9 @@ func (t *tasks) follow(ctx context.Context, step machine.Step) error {
 	return nil
 }
 
-// commit makes a step durable. If the log does not take what is new in it, the
-// instance ends instead.
-func (t *tasks) commit(ctx context.Context, step *machine.Step) error {
-	t.identify(ctx, step)
+// commit makes a step durable. If the log does not accept what is new in it, the instance ends instead.
+func (t *runner) commit(ctx context.Context, step *machine.Step) error {
+	t.assignIDs(ctx, step)
 	err := t.write(ctx, step)
 	if !errors.Is(err, sagalog.ErrValue) || step.Batch.Insert != nil {
 		return err
@@ -89,20 +88,20 @@ func (t *tasks) commit(ctx context.Context, step *machine.Step) error {
 	return t.write(ctx, step)
 }
 
-func (t *tasks) write(ctx context.Context, step *machine.Step) error {
+func (t *runner) write(ctx context.Context, step *machine.Step) error {
 	return t.Write(ctx, &step.Batch, t.Timeout, t.branch)
 }
 
 // branch returns the row that has the branch of r, or of the row that r undoes.
-func (t *tasks) branch(r *machine.Row) *machine.Row {
+func (t *runner) branch(r *machine.Row) *machine.Row {
 	if undone := t.x.Row(r.CompensatedFor); undone != nil && r.IsCompensation() {
 		r = undone
 	}
 	return t.x.Origin(r)
 }
 
-// identify gives the new rows their ids. Without them the instance ends.
-func (t *tasks) identify(ctx context.Context, step *machine.Step) {
+// assignIDs gives the new rows their ids. Without them the instance ends.
+func (t *runner) assignIDs(ctx context.Context, step *machine.Step) {
 	for _, r := range step.Batch.Begun {
 		if r.ID != "" {
 			continue

@@ -43,7 +43,7 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 	}
 	compiled, err := machine.Compile(m)
 	if err == nil {
-		err = e.takesNames(m)
+		err = e.checkNameLengths(m)
 	}
 	if err != nil {
 		return nil, err
@@ -58,13 +58,13 @@ func (e *Engine) Define(ctx context.Context, text []byte) (*statelang.Machine, e
 	for _, w := range m.Warnings {
 		e.Logger.Warn("saga: a state machine may have a mistake", "machine", m.Name, "warning", w.String())
 	}
-	e.keep(&program{Program: compiled, id: d.ID}, true)
+	e.cache(&program{Program: compiled, id: d.ID}, true)
 	return m, nil
 }
 
-// takesNames tells whether the log takes the names in a machine: a saga that came to one
-// that it does not take could not go on.
-func (e *Engine) takesNames(m *statelang.Machine) error {
+// checkNameLengths returns an error if a name in a machine is too long for the log: a saga would be stuck at that
+// state.
+func (e *Engine) checkNameLengths(m *statelang.Machine) error {
 	store, ok := e.Store.(sagalog.Checker)
 	if !ok || !m.Persist {
 		return nil
@@ -82,7 +82,7 @@ func (e *Engine) takesNames(m *statelang.Machine) error {
 	return nil
 }
 
-func (e *Engine) keep(p *program, newest bool) *program {
+func (e *Engine) cache(p *program, newest bool) *program {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.programs[p.id] = p
@@ -133,7 +133,7 @@ func (e *Engine) compiled(d sagalog.Definition, newest bool) (*program, error) {
 	if err != nil {
 		return nil, fmt.Errorf("saga: definition %s of %q: %w", d.ID, d.Name, err)
 	}
-	return e.keep(&program{Program: compiled, id: d.ID}, newest), nil
+	return e.cache(&program{Program: compiled, id: d.ID}, newest), nil
 }
 
 // Shown returns a saga as its log has it.
@@ -168,7 +168,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 		return nil, err
 	}
 	fail := func(err error) error { return fmt.Errorf("saga: start %s: %w", name, err) }
-	if err := e.ready(p.Machine); err != nil {
+	if err := e.checkServices(p.Machine); err != nil {
 		return nil, fail(err)
 	}
 	variables, err := plainParams(params)
@@ -181,10 +181,10 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 		return nil, fail(err)
 	}
 	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, BusinessKey: o.BusinessKey, StartParams: variables}
-	t := e.tasks(machine.New(p.Program, e.settings(), inst))
+	t := e.newRunner(machine.New(p.Program, e.settings(), inst))
 	step := t.x.Begin(time.Now())
 	e.recordFields(inst, p.Machine)
-	t.identify(life, &step)
+	t.assignIDs(life, &step)
 	err = e.First(life, &step.Batch, persist)
 	if errors.Is(err, sagalog.ErrUnanswered) {
 		t.launch(life, step, err)
@@ -214,21 +214,21 @@ func (e *Engine) Able(ctx context.Context, d sagalog.Definition) error {
 	if err != nil {
 		return err
 	}
-	return e.able(ctx, p.Machine, map[string]bool{})
+	return e.checkMachine(ctx, p.Machine, map[string]bool{})
 }
 
-// able tells whether all functions are there that a machine calls, and those in it; seen are machines that were looked at.
-func (e *Engine) able(ctx context.Context, m *statelang.Machine, seen map[string]bool) error {
-	all := []error{e.ready(m)}
+// checkMachine is checkServices for a machine and those nested in it, except the ones in seen.
+func (e *Engine) checkMachine(ctx context.Context, m *statelang.Machine, seen map[string]bool) error {
+	all := []error{e.checkServices(m)}
 	for _, s := range m.States {
 		if s.Type == statelang.SubStateMachine {
-			all = append(all, e.ableInside(ctx, s, seen))
+			all = append(all, e.checkNested(ctx, s, seen))
 		}
 	}
 	return errors.Join(all...)
 }
 
-func (e *Engine) ableInside(ctx context.Context, s *statelang.State, seen map[string]bool) error {
+func (e *Engine) checkNested(ctx context.Context, s *statelang.State, seen map[string]bool) error {
 	if seen[s.StateMachineName] {
 		return nil
 	}
@@ -238,7 +238,7 @@ func (e *Engine) ableInside(ctx context.Context, s *statelang.State, seen map[st
 		return nil
 	}
 	if err == nil {
-		err = e.able(ctx, p.Machine, seen)
+		err = e.checkMachine(ctx, p.Machine, seen)
 	}
 	if err != nil {
 		return fmt.Errorf("state %s: %w", s.Name, err)
@@ -246,22 +246,22 @@ func (e *Engine) ableInside(ctx context.Context, s *statelang.State, seen map[st
 	return nil
 }
 
-// readyFor is ready for the machine of an execution, and for those in it that were running: without its functions such a one would
-// fail, though it may have done its work.
-func (e *Engine) readyFor(ctx context.Context, x *machine.Execution) error {
-	all := []error{e.ready(x.Machine())}
+// checkResumable is checkServices for an execution's machine and the nested ones that were running. Without its
+// functions one of those would fail, though it may have done its work.
+func (e *Engine) checkResumable(ctx context.Context, x *machine.Execution) error {
+	all := []error{e.checkServices(x.Machine())}
 	seen := map[string]bool{}
 	for _, r := range x.Rows {
 		if r.Type == statelang.SubStateMachine && (!r.Finished() || r.Compensation == machine.Running) {
 			name, _ := r.State()
-			all = append(all, e.ableInside(ctx, x.Machine().States[name], seen))
+			all = append(all, e.checkNested(ctx, x.Machine().States[name], seen))
 		}
 	}
 	return errors.Join(all...)
 }
 
-// ready tells whether all functions that a machine calls are there.
-func (e *Engine) ready(m *statelang.Machine) error {
+// checkServices returns an error if a function that a machine calls is missing.
+func (e *Engine) checkServices(m *statelang.Machine) error {
 	var missing []error
 	for _, name := range m.Order {
 		if _, err := e.functionOf(m.States[name]); err != nil {

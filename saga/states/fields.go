@@ -33,7 +33,7 @@ func fieldsOf(f *function) (keys []string) {
 
 func serviceOf(s *statelang.State) string { return s.ServiceName + "." + s.ServiceMethod }
 
-// recordFields adds the fields of a machine's functions to the parameters of a new instance, if the log has room.
+// recordFields adds the fields of a machine's functions to the parameters of a new instance, if the log has space.
 func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	fields := map[string]any{}
 	e.collectFields(m, fields, map[string]bool{})
@@ -96,7 +96,7 @@ func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	return b
 }
 
-// diff converts a value of a saga to t as a call would. The type's JSON methods are code of the application.
+// diff converts a value of a saga to t as a call would. The type's JSON methods are application code.
 func (e *Engine) diff(id string, value any, t reflect.Type) (d exactjson.Difference, err error) {
 	if value == nil || reflect.TypeOf(value).AssignableTo(t) {
 		return d, nil

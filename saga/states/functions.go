@@ -195,8 +195,8 @@ func (e *Engine) Func(service, method string, fn any) error {
 	return nil
 }
 
-// Service makes the exported methods of a value those of a service, under their
-// own names and with a small first letter, as Java writes them.
+// Service makes the exported methods of a value those of a service, under their own names and with a lower-case first
+// letter, as Java writes them.
 func (e *Engine) Service(name string, value any) error {
 	v := reflect.ValueOf(value)
 	if !v.IsValid() || v.NumMethod() == 0 {

@@ -11,8 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Forward goes on with a saga that has not succeeded. With skip it goes on after the
-// state that failed.
+// Forward continues a saga that has not succeeded. With skip it continues after the state that failed.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, skip bool) (*driver.Saga, error) {
 	return e.operate(ctx, id, params, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
 		if err := e.checkNotCompensating(x.Instance); err != nil {
@@ -32,8 +31,8 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	})
 }
 
-// ForwardExcept goes on after a state that a person has done by hand, CompensateExcept after one that a person has undone. The run is
-// named by its id.
+// ForwardExcept continues after a state that an operator has done by hand, CompensateExcept after one that an operator
+// has undone. The run is named by its id.
 func (e *Engine) ForwardExcept(ctx context.Context, id, run string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, _ map[string]any) (machine.Step, error) {
 		if err := e.checkNotCompensating(x.Instance); err != nil {
@@ -59,7 +58,7 @@ func (e *Engine) checkNotCompensating(i *machine.Instance) error {
 	return nil
 }
 
-// operate takes a saga up that is not running.
+// operate applies an operation to a saga that is not running.
 func (e *Engine) operate(ctx context.Context, id string, params map[string]any, begin func(*machine.Execution, map[string]any) (machine.Step, error)) (*driver.Saga, error) {
 	own, err := plainParams(params)
 	if err != nil {
@@ -82,7 +81,7 @@ func (e *Engine) Resume(life context.Context, log *machine.Log, d sagalog.Defini
 func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Definition, begin func(*machine.Execution) (machine.Step, error)) (*driver.Run, *driver.Saga, error) {
 	x, err := e.reload(log, d)
 	if err == nil {
-		err = e.readyFor(life, x)
+		err = e.checkResumable(life, x)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("saga %s: %w", log.Instance.ID, err)
@@ -94,7 +93,7 @@ func (e *Engine) resume(life context.Context, log *machine.Log, d sagalog.Defini
 	if err != nil {
 		return nil, nil, err
 	}
-	t := e.tasks(x)
+	t := e.newRunner(x)
 	t.earlier = e.earlierBuild(x, nil)
 	if err = t.checkAll(x.Outstanding()); err == nil {
 		err = t.commit(life, &step)

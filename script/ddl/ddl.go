@@ -1,9 +1,5 @@
-// Package ddl runs the scripts under script/ that create tables.
-//
-// Job: take a script apart and run its statements, since not every driver runs several
-// at once; and look whether the tables have all columns then.
-// Owner: the rooms whose tables the scripts create.
-// It must not know: what the tables are for.
+// Package ddl runs the SQL scripts that create tables, one statement at a time, as not every driver accepts several at
+// once.
 package ddl
 
 import (
@@ -15,11 +11,11 @@ import (
 	"strings"
 )
 
-// ErrIncomplete is about a table that was there, and stays as it is.
+// ErrIncomplete means that an existing table lacks columns. The table is not changed.
 var ErrIncomplete = errors.New("a table is there, but lacks columns")
 
-// Create runs a script that makes tables where they are missing. The error is ErrIncomplete, with what to do, if one that was there
-// lacks columns.
+// Create runs a script that makes tables where they are missing. The error is ErrIncomplete, with what to do, if one
+// that was there lacks columns.
 func Create(ctx context.Context, db *sql.DB, script string) error {
 	created := Run(ctx, db, script)
 	for _, statement := range Statements(script) {
@@ -35,7 +31,7 @@ func Create(ctx context.Context, db *sql.DB, script string) error {
 	return created
 }
 
-// Ask tells whether a database can answer a question.
+// Ask runs a query and returns only its error.
 func Ask(ctx context.Context, db *sql.DB, question string) error {
 	rows, err := db.QueryContext(ctx, question)
 	if err != nil {

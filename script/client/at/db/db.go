@@ -1,8 +1,4 @@
-// Package db holds the tables that AT needs in a service's database.
-//
-// Job: the DDL, as files for people and as text for datasource/at.
-// Owner: whoever has a service whose database takes part in transactions by AT.
-// It must not know: what is stored in the tables.
+// Package db embeds the SQL scripts that create AT's tables in a service's database.
 package db
 
 import "embed"

@@ -1,8 +1,4 @@
-// Package db holds the tables of the outbox in a service's database.
-//
-// Job: the DDL, as files for people and as text for the room outbox.
-// Owner: whoever has a service that sends messages through an outbox.
-// It must not know: what is stored in the tables.
+// Package db embeds the SQL scripts that create the outbox's tables in a service's database.
 package db
 
 import "embed"

@@ -1,14 +1,9 @@
-// Package db holds the tables of the log of sagas.
-//
-// Job: the DDL, as files for people and as text for saga/sagalog.
-// Owner: whoever runs sagas on a database.
-// It must not know: what is stored in the tables.
+// Package db embeds the SQL scripts that create the tables of the saga log.
 package db
 
 import "embed"
 
-// Scripts are mysql.sql (MariaDB too), postgresql.sql and sqlite.sql. Each creates
-// the tables as far as they are missing.
+// Scripts are mysql.sql (MariaDB too), postgresql.sql and sqlite.sql. Each creates the tables if they are missing.
 //
 //go:embed *.sql
 var Scripts embed.FS

@@ -1,8 +1,4 @@
-// Package db holds the table that fenced actions need in a service's database.
-//
-// Job: the DDL, as files for people and as text for rm/tcc/fence.
-// Owner: whoever has a service with fenced actions.
-// It must not know: what is stored in the tables.
+// Package db embeds the SQL scripts that create the fence's table in a service's database.
 package db
 
 import "embed"

@@ -1,7 +1,7 @@
 package machine
 
-// Outstanding returns the calls that the log commits the instance to, with their State and Input: the repetition of each
-// unfinished run, and the compensations as they would be made now.
+// Outstanding returns the calls that the log commits the instance to, with their State and Input: the repetition of
+// each unfinished run, and the compensations as they would be made now.
 func (x *Execution) Outstanding() (calls []Call) {
 	for _, r := range x.Rows {
 		name, _ := r.State()

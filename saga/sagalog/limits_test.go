@@ -25,7 +25,7 @@ func TestPackets(t *testing.T) {
 	s, err := OpenSQL(t.Context(), Config{DB: db})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, s.Close()) }()
-	s.room.packet = 20_000
+	s.limits.packet = 20_000
 	i := &machine.Instance{ID: "i", MachineID: "m", Tenant: "t", Started: time.Now(), Updated: time.Now().Truncate(time.Millisecond).UTC(), Live: true}
 	b := &machine.Batch{Insert: i}
 	for n := range 40 {
@@ -41,12 +41,12 @@ func TestPackets(t *testing.T) {
 		}
 	}
 	for n, left := 0, rows; len(left) > 0; left = left[n:] {
-		n = s.together(left)
+		n = s.rowsPerInsert(left)
 		var all []any
 		for _, c := range left[:n] {
 			all = append(all, c.args...)
 		}
-		assert.LessOrEqual(t, size(all), s.room.packet)
+		assert.LessOrEqual(t, size(all), s.limits.packet)
 	}
 	require.NoError(t, s.Write(t.Context(), b))
 	i.EndParams = map[string]any{"long": strings.Repeat("桥", 30_000)}

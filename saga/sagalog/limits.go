@@ -8,14 +8,14 @@ import (
 	"unicode/utf8"
 )
 
-// room is what the tables take, as the database tells when the store is opened: the
-// columns may have been widened since Seata's script made them.
-type room struct {
+// limits are the sizes and characters that the tables accept. They are read when the store opens, as the columns may
+// have been widened.
+type limits struct {
 	// columns are those with a limit, by table and column.
 	columns map[string]width
-	// last is the highest character that JSON has as it is: others are written as
+	// maxRune is the highest character that JSON has as it is: others are written as
 	// \u escapes, which every character set takes and every parser reads.
-	last rune
+	maxRune rune
 	// packet bounds the parameters of one statement, in bytes.
 	packet int
 }
@@ -23,22 +23,22 @@ type room struct {
 // width bounds a column in characters or in bytes; zero means no limit.
 type width struct{ characters, bytes int }
 
-// unlimited is the room of a database that takes everything.
-var unlimited = room{last: utf8.MaxRune, packet: math.MaxInt}
+// unlimited are the limits of a database that accepts everything.
+var unlimited = limits{maxRune: utf8.MaxRune, packet: math.MaxInt}
 
-// reserve is what a packet needs for other things than the parameters.
-const reserve = 4096
+// packetOverhead is what a packet needs for other things than the parameters.
+const packetOverhead = 4096
 
-func (s *SQL) measure(ctx context.Context) (room, error) {
+func (s *SQL) readLimits(ctx context.Context) (limits, error) {
 	r := unlimited
 	r.columns = map[string]width{}
 	tables := []string{s.cfg.TablePrefix + "state_machine_def", s.cfg.TablePrefix + "state_machine_inst", s.cfg.TablePrefix + "state_inst"}
 	var err error
 	switch s.dialect {
 	case mysql:
-		err = s.measureMySQL(ctx, &r, tables)
+		err = s.readMySQLLimits(ctx, &r, tables)
 	case postgresql:
-		err = s.measurePostgreSQL(ctx, &r, tables)
+		err = s.readPostgreSQLLimits(ctx, &r, tables)
 	}
 	if err != nil {
 		return r, fmt.Errorf("saga log: read the lengths of the tables' columns: %w", err)
@@ -46,14 +46,14 @@ func (s *SQL) measure(ctx context.Context) (room, error) {
 	return r, nil
 }
 
-func (s *SQL) measureMySQL(ctx context.Context, r *room, tables []string) error {
+func (s *SQL) readMySQLLimits(ctx context.Context, r *limits, tables []string) error {
 	var client string
 	err := s.cfg.DB.QueryRowContext(ctx, "SELECT @@max_allowed_packet, @@character_set_client").Scan(&r.packet, &client)
 	if err != nil {
 		return err
 	}
-	r.packet = max(r.packet-reserve, reserve)
-	r.last = lastOf(client)
+	r.packet = max(r.packet-packetOverhead, packetOverhead)
+	r.maxRune = maxRuneOf(client)
 	for _, table := range tables {
 		schema, name, ok := strings.Cut(table, ".")
 		where := "table_schema = ? AND table_name = ?"
@@ -78,7 +78,7 @@ func (s *SQL) measureMySQL(ctx context.Context, r *room, tables []string) error 
 			}
 			r.columns[table+"."+column] = w
 			if charset != "binary" {
-				r.last = min(r.last, lastOf(charset))
+				r.maxRune = min(r.maxRune, maxRuneOf(charset))
 			}
 		}
 		if err := rows.Err(); err != nil {
@@ -88,8 +88,8 @@ func (s *SQL) measureMySQL(ctx context.Context, r *room, tables []string) error 
 	return nil
 }
 
-// lastOf returns the highest character that all of a character set of MySQL's has.
-func lastOf(charset string) rune {
+// maxRuneOf returns the character up to which a MySQL character set has them all.
+func maxRuneOf(charset string) rune {
 	switch strings.ToLower(charset) {
 	case "utf8mb4", "utf16", "utf32":
 		return utf8.MaxRune
@@ -99,13 +99,13 @@ func lastOf(charset string) rune {
 	return utf8.RuneSelf - 1
 }
 
-func (s *SQL) measurePostgreSQL(ctx context.Context, r *room, tables []string) error {
+func (s *SQL) readPostgreSQLLimits(ctx context.Context, r *limits, tables []string) error {
 	var encoding string
 	if err := s.cfg.DB.QueryRowContext(ctx, "SELECT current_setting('server_encoding')").Scan(&encoding); err != nil {
 		return err
 	}
 	if encoding != "UTF8" {
-		r.last = utf8.RuneSelf - 1
+		r.maxRune = utf8.RuneSelf - 1
 	}
 	for _, table := range tables {
 		rows, err := s.cfg.DB.QueryContext(ctx, "SELECT attname::text, atttypmod - 4 FROM pg_attribute "+
@@ -129,8 +129,8 @@ func (s *SQL) measurePostgreSQL(ctx context.Context, r *room, tables []string) e
 	return nil
 }
 
-// over tells by how much a text is too long for a column, and in what.
-func (w width) over(text string) (n int, unit string) {
+// excess returns by how much a text is too long for a column, and the unit.
+func (w width) excess(text string) (n int, unit string) {
 	if w.characters > 0 && len(text) > w.characters {
 		if n := utf8.RuneCountInString(text) - w.characters; n > 0 {
 			return n, "characters"
@@ -142,17 +142,16 @@ func (w width) over(text string) (n int, unit string) {
 	return 0, ""
 }
 
-// people returns a text that nobody but people read as a column takes it: shorter if
-// need be, and without characters that the column may not have.
-func (r *room) people(column, text string) string {
+// fitLabel fits a purely descriptive text into a column, by truncating it and replacing unsupported characters.
+func (r *limits) fitLabel(column, text string) string {
 	text = strings.Map(func(c rune) rune {
-		if c > r.last || c == 0 {
+		if c > r.maxRune || c == 0 {
 			return '?'
 		}
 		return c
 	}, text)
 	w := r.columns[column]
-	for n, _ := w.over(text); n > 0; n, _ = w.over(text) {
+	for n, _ := w.excess(text); n > 0; n, _ = w.excess(text) {
 		text = shortened(text, n)
 	}
 	return text
@@ -168,14 +167,14 @@ func shortened(text string, n int) string {
 }
 
 // escaped writes the characters of a JSON text that the tables may not have as escapes.
-func (r *room) escaped(text string) string {
-	if r.last == utf8.MaxRune || !strings.ContainsFunc(text, func(c rune) bool { return c > r.last }) {
+func (r *limits) escaped(text string) string {
+	if r.maxRune == utf8.MaxRune || !strings.ContainsFunc(text, func(c rune) bool { return c > r.maxRune }) {
 		return text
 	}
 	var b strings.Builder
 	for _, c := range text {
 		switch {
-		case c <= r.last:
+		case c <= r.maxRune:
 			b.WriteRune(c)
 		case c > 0xffff:
 			fmt.Fprintf(&b, `\u%04x\u%04x`, 0xd800+(c-0x10000)>>10, 0xdc00+(c-0x10000)&0x3ff)

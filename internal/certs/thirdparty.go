@@ -2,8 +2,7 @@ package certs
 
 import "strings"
 
-// Other is a server of another make, such as a database: what messages call it, and the settings that
-// they name.
+// Other describes a third-party server, such as a database, for error messages: its name and its TLS settings.
 type Other struct {
 	Name string
 	// Encrypt says how to turn TLS on, as in "set store.redis.tls"; empty, if the server would say so

@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 
-// resource takes the coordinator's orders: commit means forward, rollback means
-// compensate (org.apache.seata.saga.rm.SagaResourceManager).
+// resource handles the coordinator's phase-two requests: commit means forward, rollback means compensate
+// (org.apache.seata.saga.rm.SagaResourceManager).
 type resource struct{ e *Engine }
 
 func (r resource) ID() string {
@@ -25,7 +25,7 @@ func (r resource) ID() string {
 
 func (r resource) BranchType() protocol.BranchType { return protocol.TypeSaga }
 
-// Closed lets another engine of the process take the orders.
+// Closed lets another engine of the process take over the requests.
 func (r resource) Closed() bool { return r.e.driver.Closed() }
 
 func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
@@ -42,7 +42,7 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 		saga, err = r.e.Forward(ctx, b.XID, nil)
 	case d.Type == sagalog.Code:
 		err = fmt.Errorf("saga %s: %w: a saga in code cannot go on without the result of a step", b.XID, machine.ErrDenied)
-	default: // a person has done the step of this branch by hand
+	default: // an operator has done the step of this branch by hand
 		saga, err = r.e.states.ForwardExcept(ctx, b.XID, strconv.FormatInt(b.ID, 10))
 	}
 	switch {
@@ -51,15 +51,15 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case saga.Compensation == machine.Failed, saga.Compensation == machine.Unknown:
-		return protocol.BranchPhaseTwoRollbackFailedRetryable, because(nil, saga)
+		return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(nil, saga)
 	case saga.Compensation != "":
-		return protocol.BranchPhaseTwoCommitFailedRetryable, because(err, saga)
+		return protocol.BranchPhaseTwoCommitFailedRetryable, failureReason(err, saga)
 	case saga.Status == machine.Succeeded:
 		return protocol.BranchPhaseTwoCommitted, nil
 	case saga.Status == machine.Failed:
 		return protocol.BranchPhaseOneFailed, nil
 	}
-	return protocol.BranchPhaseTwoCommitFailedRetryable, because(err, saga)
+	return protocol.BranchPhaseTwoCommitFailedRetryable, failureReason(err, saga)
 }
 
 func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
@@ -92,22 +92,22 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	case !isLogged(saga, err):
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
-	case saga.Compensation == "" && saga.Status == machine.Succeeded: // the coordinator orders a commit then, and hears of the end
+	case saga.Compensation == "" && saga.Status == machine.Succeeded: // the coordinator requests a commit then, and hears of the end
 		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
 	case saga.Compensation == "" && !saga.Running && err == nil: // it has nothing to undo
 		return protocol.BranchPhaseTwoRollbacked, nil
 	}
-	return protocol.BranchPhaseTwoRollbackFailedRetryable, because(err, saga)
+	return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(err, saga)
 }
 
-// isLogged tells whether the log has a saga as an order has returned it. A run that has stopped may be ahead of the log, and a
-// coordinator that hears of an end does not ask again.
+// isLogged reports whether the state that an operation returned is durable. A stopped run may be ahead of the log, and
+// a coordinator that hears of an end does not ask again.
 func isLogged(s *Saga, err error) bool {
 	return s != nil && (err == nil || errors.Is(err, driver.ErrFault))
 }
 
-// because is err, or why a saga has not come to its end.
-func because(err error, s *Saga) error {
+// failureReason is err, or why a saga has not come to its end.
+func failureReason(err error, s *Saga) error {
 	if err != nil || s == nil {
 		return err
 	}
