@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -82,7 +83,7 @@ first-account-token of its data directory, which only the server's user can read
 		if err := a.AddFirst(ctx, operator.FirstAccount{Token: strings.TrimSpace(string(token)), Name: args[0], Password: password}); err != nil {
 			return err
 		}
-		return a.told(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", visible(args[0]), visible(args[0])),
+		return a.told(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", display.Escape(args[0]), display.Escape(args[0])),
 			map[string]string{"name": args[0], "role": string(operator.Administer)})
 	})
 	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's token; default: the one that the server names")
@@ -144,7 +145,7 @@ the environment variable QIAO_TOKEN or with --token-file.`,
 				}
 			}
 		}
-		return a.told(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", visible(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
+		return a.told(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
 			map[string]string{"name": made.Name, "role": string(made.Role), "ends": made.Ends.Format(time.RFC3339), "file": path})
 	})
 	roleFlag(cmd, &token.Role, "of the commands; default: yours")
@@ -207,7 +208,7 @@ func newAccountListCommand() *cobra.Command {
 			}
 			fmt.Fprintln(out, "NAME\tROLE\tSESSIONS")
 			for _, of := range page.Items {
-				fmt.Fprintf(out, "%s\t%s\t%d\n", visible(of.Name), of.Role, of.Sessions)
+				fmt.Fprintf(out, "%s\t%s\t%d\n", display.Escape(of.Name), of.Role, of.Sessions)
 			}
 		})
 	})
@@ -227,7 +228,7 @@ func newAccountAddCommand() *cobra.Command {
 		if err := a.AddAccount(ctx, n); err != nil {
 			return err
 		}
-		return a.told(out, visible(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
+		return a.told(out, display.Escape(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
 	})
 	roleFlag(cmd, &n.Role, "of the person")
 	return cmd
@@ -241,7 +242,7 @@ func newAccountRoleCommand() *cobra.Command {
 		if err := a.ChangeAccount(ctx, args[0], operator.AccountChange{Role: operator.Role(args[1])}); err != nil {
 			return err
 		}
-		return a.told(out, fmt.Sprintf("%s has the role %s", visible(args[0]), visible(args[1])), map[string]string{"name": args[0], "role": args[1]})
+		return a.told(out, fmt.Sprintf("%s has the role %s", display.Escape(args[0]), display.Escape(args[1])), map[string]string{"name": args[0], "role": args[1]})
 	})
 }
 
@@ -274,7 +275,7 @@ func newAccountPasswordCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.told(out, visible(name)+" has another password, and has to log in again", map[string]string{"name": name})
+		return a.told(out, display.Escape(name)+" has another password, and has to log in again", map[string]string{"name": name})
 	})
 	cmd.Flags().BoolVar(&own, "own", false, "it is yours: needs the old password, and no administrator")
 	return cmd
@@ -288,7 +289,7 @@ func newAccountRemoveCommand() *cobra.Command {
 		if err := a.RemoveAccount(ctx, args[0], 0); err != nil {
 			return err
 		}
-		return a.told(out, visible(args[0])+" cannot log in any more", map[string]string{"name": args[0]})
+		return a.told(out, display.Escape(args[0])+" cannot log in any more", map[string]string{"name": args[0]})
 	})
 }
 
@@ -342,7 +343,7 @@ func newTokenListCommand() *cobra.Command {
 		return a.print(out, page, func(out io.Writer) {
 			fmt.Fprintln(out, "ID\tNAME\tROLE\tENDS\tABOUT")
 			for _, t := range page.Items {
-				fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", visible(t.ID), visible(t.Name), t.Role, t.Ends.Local().Format(time.DateOnly), visible(t.About))
+				fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", display.Escape(t.ID), display.Escape(t.Name), t.Role, t.Ends.Local().Format(time.DateOnly), display.Escape(t.About))
 			}
 		})
 	})

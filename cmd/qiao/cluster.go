@@ -12,6 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -54,13 +56,13 @@ by some entries of the log is nothing to worry about; one that does not answer i
 // printNodes shows what a node knows of the others when nobody leads; the caller has the error to tell.
 func (a *asking) printNodes(ctx context.Context, out io.Writer) {
 	o, err := a.Overview(ctx)
-	if err != nil || !leaderless(&o) || a.asJSON {
+	if err != nil || !doctor.Leaderless(&o) || a.asJSON {
 		return
 	}
 	_ = a.print(out, nil, func(out io.Writer) {
 		fmt.Fprintln(out, "ADDRESS\tSTATE")
 		for _, n := range o.Nodes {
-			fmt.Fprintf(out, "%s\t%s\n", visible(n.Address), visible(cmp.Or(n.Problem, "answers")))
+			fmt.Fprintf(out, "%s\t%s\n", display.Escape(n.Address), display.Escape(cmp.Or(n.Problem, "answers")))
 		}
 	})
 }
@@ -73,7 +75,7 @@ func printMembers(out io.Writer, all []operator.Member) {
 	fmt.Fprintln(out, "NODE\tADDRESS\tROLE\tBEHIND\tSTATE")
 	for i := range all {
 		m := &all[i]
-		fmt.Fprintf(out, "%s\t%s\t%s\t%d\t%s\n", cell(m.Name), visible(m.Address), visible(string(m.Role)), m.Behind, stateOf(m))
+		fmt.Fprintf(out, "%s\t%s\t%s\t%d\t%s\n", cell(m.Name), display.Escape(m.Address), display.Escape(string(m.Role)), m.Behind, stateOf(m))
 	}
 }
 
@@ -296,11 +298,11 @@ func (m *membership) await(ctx context.Context, name, otherwise string, done fun
 func howFar(name string, node *operator.Member, err error) string {
 	switch {
 	case err != nil:
-		return "the cluster does not answer now: " + visible(err.Error())
+		return "the cluster does not answer now: " + display.Escape(err.Error())
 	case node == nil:
 		return "node " + name + " is not listed yet"
 	case node.Role == operator.Learner && node.Answers:
 		return fmt.Sprintf("node %s gets the log: %d entries are missing", name, node.Behind)
 	}
-	return fmt.Sprintf("node %s at %s: %s", name, visible(node.Address), stateOf(node))
+	return fmt.Sprintf("node %s at %s: %s", name, display.Escape(node.Address), stateOf(node))
 }

@@ -7,39 +7,32 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"net"
+	"net/netip"
 	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
+	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/server/config"
+	"github.com/qiao-tx/qiao/server/daemon"
 )
 
-// finding is what one check of qiao doctor says.
-type finding struct {
-	Check string `json:"check"`
-	OK    bool   `json:"ok"`
-	// Found is a sentence: the problem, or what is in order.
-	Found string `json:"found"`
-	// Remedy says what to do about a problem, or how to see whether there is one.
-	Remedy string `json:"remedy,omitempty"`
-}
-
-// doctor runs the checks that its flags allow.
-type doctor struct {
+// doctorFlags are the flags of qiao doctor.
+type doctorFlags struct {
 	asking
 	config      string
 	driver, dsn string
-	findings    []finding
-	// nodes are the addresses of the cluster's nodes; nil if the server does not answer.
-	nodes []string
 }
 
 // errUnhealthy ends the command with a failure after it has printed its findings.
 var errUnhealthy = errors.New("there are problems")
 
 func newDoctorCommand() *cobra.Command {
-	var d doctor
+	var d doctorFlags
 	cmd := askingCommand(&d.asking, &cobra.Command{
 		Use:   "doctor",
 		Short: "Look for problems of servers, services and databases, and say what to do",
@@ -59,18 +52,13 @@ A NOTE is about what may be in order.`,
 				return err
 			}
 		}
-		d.askServer(ctx)
-		if d.config != "" {
-			d.checkConfiguration()
-		}
-		if d.dsn != "" {
-			d.checkDatabase(ctx)
-		}
-		return d.report(out)
+		return d.report(out, doctor.Run(ctx, doctor.Config{
+			Server: d.server, Client: d.Client, Connect: d.connect, File: d.config, Driver: d.driver, DSN: d.dsn,
+		}))
 	})
 	cmd.PreRun = func(cmd *cobra.Command, _ []string) {
 		if d.config != "" && !cmd.Flags().Changed("server") && os.Getenv(config.ServerEnv) == "" {
-			d.askAsConfigured()
+			d.defaultFromConfig()
 		}
 	}
 	cmd.Flags().StringVar(&d.config, "config", "", "the `file` with a server's settings, on the server's machine; without --server it tells which server to ask, too")
@@ -79,30 +67,17 @@ A NOTE is about what may be in order.`,
 	return cmd
 }
 
-func (d *doctor) fine(check, found string) {
-	d.findings = append(d.findings, finding{Check: check, OK: true, Found: found})
-}
-
-// note is for what may be in order, and may be a problem.
-func (d *doctor) note(check, found, remedy string) {
-	d.findings = append(d.findings, finding{Check: check, OK: true, Found: found, Remedy: remedy})
-}
-
-func (d *doctor) problem(check, found, remedy string) {
-	d.findings = append(d.findings, finding{Check: check, Found: found, Remedy: remedy})
-}
-
-func (d *doctor) report(out io.Writer) error {
+func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
 	healthy := true
-	for _, f := range d.findings {
+	for _, f := range findings {
 		healthy = healthy && f.OK
 	}
 	if d.asJSON {
-		if err := json.NewEncoder(out).Encode(map[string]any{"healthy": healthy, "findings": d.findings}); err != nil {
+		if err := json.NewEncoder(out).Encode(map[string]any{"healthy": healthy, "findings": findings}); err != nil {
 			return err
 		}
 	} else {
-		for _, f := range d.findings {
+		for _, f := range findings {
 			mark := "ok      "
 			switch {
 			case !f.OK:
@@ -110,9 +85,9 @@ func (d *doctor) report(out io.Writer) error {
 			case f.Remedy != "":
 				mark = "NOTE    "
 			}
-			fmt.Fprintf(out, "%s%s: %s\n", mark, visible(f.Check), visible(f.Found))
+			fmt.Fprintf(out, "%s%s: %s\n", mark, display.Escape(f.Check), display.Escape(f.Found))
 			if f.Remedy != "" {
-				fmt.Fprintf(out, "        → %s\n", visible(f.Remedy))
+				fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))
 			}
 		}
 	}
@@ -122,6 +97,26 @@ func (d *doctor) report(out io.Writer) error {
 	return nil
 }
 
-// clocksDiffer is by how much the clocks of two machines may differ without being reported. The
-// decision about a time-out is that of one machine, but what people read in logs is not.
-const clocksDiffer = 2 * time.Second
+// defaultFromConfig takes the server's address and certificates from its settings. It ignores errors in them, which the
+// checks report.
+func (d *doctorFlags) defaultFromConfig() {
+	loaded, err := config.Load(config.Sources{File: d.config, Environ: os.Environ()})
+	if err != nil {
+		return
+	}
+	cfg, err := daemon.ForCluster(loaded.Config, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return
+	}
+	host, port, err := net.SplitHostPort(cfg.Listen)
+	if err != nil || port == "0" {
+		return
+	}
+	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
+		host = "127.0.0.1"
+	}
+	d.server = net.JoinHostPort(host, port)
+	if cfg.TLS.On() && d.tls == (certs.Files{}) { // without authorities the certificate itself is one
+		d.tls = certs.Files{CA: cmp.Or(cfg.TLS.CAFile, cfg.TLS.CertFile), Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile}
+	}
+}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -51,8 +52,8 @@ func printLocks(out io.Writer, page operator.Page[operator.Lock]) {
 	fmt.Fprintln(out, "TABLE\tKEY\tHELD BY\tSTATUS\tBRANCH\tWAITING\tRESOURCE")
 	for i := range page.Items {
 		l := &page.Items[i]
-		fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%d\t%d\t%s\n", cell(l.Table), cell(l.Key), visible(l.XID), visible(l.Status),
-			l.Branch, l.Waiting, visible(l.Resource))
+		fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%d\t%d\t%s\n", cell(l.Table), cell(l.Key), display.Escape(l.XID), display.Escape(l.Status),
+			l.Branch, l.Waiting, display.Escape(l.Resource))
 	}
 	if page.Next != "" {
 		fmt.Fprintf(out, "there are more: --cursor %s\n", page.Next)

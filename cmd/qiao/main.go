@@ -24,8 +24,8 @@ const (
 	exitUsage  = 2
 )
 
-// givesWay is the annotation of a command that has all other processes go first.
-const givesWay = "gives way"
+// lowPriority is the annotation of a command that runs at the lowest CPU priority.
+const lowPriority = "low priority"
 
 // usageError is a mistake in the command line, as opposed to a failure of the
 // work it asked for.
@@ -42,10 +42,10 @@ func run(args []string) int {
 	defer stop()
 	root := newRootCommand()
 	root.SetArgs(args)
-	// Only here: a test runs commands in its own process, and everything that this started later would give way, too.
+	// Only here: a test runs commands in its own process, and everything that this started later would inherit the priority.
 	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
-		if _, marked := cmd.Annotations[givesWay]; marked {
-			giveWay()
+		if _, marked := cmd.Annotations[lowPriority]; marked {
+			lowerPriority()
 		}
 	}
 	err := root.ExecuteContext(ctx)

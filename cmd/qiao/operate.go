@@ -13,11 +13,11 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -128,54 +128,12 @@ func operatorName() string {
 	return name + "@" + host
 }
 
-// visible is a text of users or services for a terminal: what is no printable character, such
-// as the beginning of a control sequence, is escaped.
-func visible(text string) string {
-	if !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
-		return text
-	}
-	var b strings.Builder
-	for _, r := range text {
-		if unicode.IsPrint(r) {
-			b.WriteRune(r)
-		} else {
-			b.WriteString(strings.Trim(fmt.Sprintf("%+q", r), "'"))
-		}
-	}
-	return b.String()
-}
-
-// orDash keeps a column of a table from being empty.
-func orDash(text string) string {
-	if text == "" {
-		return "-"
-	}
-	return visible(text)
-}
-
 // maxCell is how many characters of a name a table shows: a longer one would push the other columns
 // out of sight. qiao tx show and --json have all of it.
 const maxCell = 60
 
 // cell is a text for a column of a table.
-func cell(text string) string { return orDash(shortened(text, maxCell)) }
-
-// age is a duration with as much precision as people need.
-func age(d time.Duration) string {
-	switch {
-	case d < 0:
-		return "0s"
-	case d < time.Minute:
-		return d.Truncate(time.Second).String()
-	case d < time.Hour:
-		return strings.Replace(d.Truncate(time.Second).String(), "m0s", "m", 1)
-	case d < 48*time.Hour:
-		return strings.Replace(d.Truncate(time.Minute).String(), "m0s", "m", 1)
-	}
-	return fmt.Sprintf("%dd%dh", d/(24*time.Hour), d%(24*time.Hour)/time.Hour)
-}
-
-func since(at time.Time) string { return age(time.Since(at)) }
+func cell(text string) string { return display.OrDash(display.Truncate(text, maxCell)) }
 
 // isGone tells whether a server knows no such transaction, and isUnavailable whether it may know that later.
 func isGone(err error) bool        { return hasCode(err, operator.CodeNotFound) }

@@ -12,6 +12,8 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -66,7 +68,7 @@ func TestForeignTextsAreVisible(t *testing.T) {
 		"\u202eright": `\u202eright`,
 		`back\slash`:  `back\slash`,
 	} {
-		assert.Equal(t, want, visible(text))
+		assert.Equal(t, want, display.Escape(text))
 	}
 	assert.Equal(t, "one\n"+`\x1b[2Jtwo`, visibleLines("one\n\x1b[2Jtwo", "\n"))
 	server := answering(t, map[string]any{
@@ -162,7 +164,7 @@ func TestAgesAreShort(t *testing.T) {
 		-time.Second: "0s", 1900 * time.Millisecond: "1s", 61 * time.Second: "1m1s", 80 * time.Second: "1m20s", 2 * time.Minute: "2m",
 		3*time.Hour + 59*time.Second: "3h0m", 49 * time.Hour: "2d1h",
 	} {
-		assert.Equal(t, want, age(d), d.String())
+		assert.Equal(t, want, display.Duration(d), d.String())
 	}
 }
 
@@ -208,7 +210,7 @@ func TestDoctorNamesProblems(t *testing.T) {
 	require.ErrorIs(t, err, errUnhealthy)
 	var report struct {
 		Healthy  bool
-		Findings []finding
+		Findings []doctor.Finding
 	}
 	require.NoError(t, json.Unmarshal([]byte(out), &report))
 	require.False(t, report.Healthy)

@@ -1,13 +1,13 @@
 package main
 
 import (
-	"fmt"
-	"log/slog"
 	"os"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/settings"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
 )
@@ -53,8 +53,8 @@ second one stops it at once. No acknowledged step is lost in either case.`,
 			if err != nil {
 				return err
 			}
-			parts := daemon.Parts{OpenStore: openStore, OpenRegistry: openRegistry}
-			logger, done, err := withCentre(cmd.Context(), sources, &loaded, &parts)
+			parts := daemon.Parts{OpenStore: backends.OpenStore, OpenRegistry: backends.OpenRegistry}
+			logger, done, err := settings.Watch(cmd.Context(), sources, &loaded, &parts)
 			if err != nil {
 				return err
 			}
@@ -92,16 +92,4 @@ func givenFlags(flags *pflag.FlagSet) map[string]string {
 	given := make(map[string]string)
 	flags.Visit(func(f *pflag.Flag) { given[f.Name] = f.Value.String() })
 	return given
-}
-
-// newServerLogger makes the log; level is its lowest, and may change.
-func newServerLogger(cfg *config.Config, level *slog.LevelVar) (*slog.Logger, error) {
-	if err := level.UnmarshalText([]byte(cfg.LogLevel)); err != nil {
-		return nil, fmt.Errorf("log.level: %w", err)
-	}
-	options := &slog.HandlerOptions{Level: level}
-	if cfg.LogFormat == "json" {
-		return slog.New(slog.NewJSONHandler(os.Stderr, options)), nil
-	}
-	return slog.New(slog.NewTextHandler(os.Stderr, options)), nil
 }

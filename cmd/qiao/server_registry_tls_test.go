@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client/naming/namingtest"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
@@ -53,7 +54,7 @@ func TestRegistriesWithTLS(t *testing.T) {
 				}
 				loaded, err := config.Load(config.Sources{Flags: flags})
 				require.NoError(t, err)
-				r, err := openRegistry(&loaded.Config, slog.New(slog.DiscardHandler))
+				r, err := backends.OpenRegistry(&loaded.Config, slog.New(slog.DiscardHandler))
 				require.NoError(t, err)
 				t.Cleanup(func() { assert.NoError(t, r.Close()) })
 				return r

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/config"
 )
@@ -18,7 +18,7 @@ func TestTheEmbeddedStoreReadsAtOnce(t *testing.T) {
 	t.Parallel()
 	cfg := config.Default()
 	cfg.Data = t.TempDir()
-	opened, err := openStore(t.Context(), &cfg, "127.0.0.1:8091", slog.New(slog.DiscardHandler))
+	opened, err := backends.OpenStore(t.Context(), &cfg, "127.0.0.1:8091", slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	defer opened.Store.Close()
 	require.True(t, opened.Store.ReadsAtOnce())
@@ -39,16 +39,4 @@ func TestAPasswordThatCanBeReadOnlyOnce(t *testing.T) {
 	require.NoError(t, writer.Close())
 	_, err = storeCommand(t, "copy", "--dry-run", "--from", "redis://"+server.Addr(), "--from-user", "qiao", "--from-password-file", fmt.Sprint("/dev/fd/", pipe.Fd()))
 	require.NoError(t, err)
-}
-
-func TestTheLastPasswordHoldsWhileItsFileIsReplaced(t *testing.T) {
-	t.Parallel()
-	file := filepath.Join(t.TempDir(), "password")
-	require.NoError(t, os.WriteFile(file, nil, 0o600))
-	now := passwordNow(file, "first")
-	require.Equal(t, "first", now())
-	require.NoError(t, os.WriteFile(file, []byte("second\n"), 0o600))
-	require.Equal(t, "second", now())
-	require.NoError(t, os.Remove(file))
-	require.Equal(t, "second", now())
 }

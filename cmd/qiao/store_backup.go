@@ -36,7 +36,7 @@ A running server is asked from its own machine only. A server that keeps its
 transactions in a database or in Redis is backed up with the tools of that one.`,
 		Example: `  qiao store backup /backup/qiao-$(date +%F)
   qiao store backup --data /var/lib/qiao /backup/qiao-before-the-move`,
-		Annotations: map[string]string{givesWay: "to the server, on the same machine"},
+		Annotations: map[string]string{lowPriority: "a server may run on the same machine"},
 		Args:        exactlyArguments("FILE"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		began := time.Now()

@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/settings"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
 	"github.com/qiao-tx/qiao/storage/replica"
@@ -168,7 +169,7 @@ or on an interrupt.`,
 			if loaded.Cluster.Nodes == "" {
 				return usageError{errors.New("this is the configuration of a single server (it has no cluster.nodes), whose store is copied without qiao store lend")}
 			}
-			logger, err := newServerLogger(&loaded.Config, new(slog.LevelVar))
+			logger, err := settings.NewLogger(&loaded.Config, new(slog.LevelVar))
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/daemon"
@@ -248,7 +249,7 @@ func (p *storePlace) open(ctx context.Context, log io.Writer) (storage.Movable, 
 		}
 		return m, nil
 	}
-	opened, err := openStoreOf(ctx, &p.cfg, "", quietLogger())
+	opened, err := backends.OpenStoreUnchecked(ctx, &p.cfg, "", quietLogger())
 	if err != nil {
 		return nil, p.withoutFile(err)
 	}

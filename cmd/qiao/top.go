@@ -15,6 +15,7 @@ import (
 	"golang.org/x/term"
 	"golang.org/x/text/width"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -154,27 +155,27 @@ func narrowed(line string, columns int) string {
 
 func (v *view) text(out io.Writer, s *snapshot) {
 	o := &s.Overview
-	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n", v.server, visible(o.Version), visible(o.Store), age(o.Now.Sub(o.Started)), visible(o.Ready))
+	fmt.Fprintf(out, "%s, version %s, store %s, up %s: %s\n\n", v.server, display.Escape(o.Version), display.Escape(o.Store), display.Duration(o.Now.Sub(o.Started)), display.Escape(o.Ready))
 	fmt.Fprintf(out, "open transactions\t%d\twith %d branches and %d locked rows\n", o.Open, o.Branches, o.Locks)
 	fmt.Fprintf(out, "waiting\t%d\tfor an operator; %d for a service\n", o.ForOperator, o.Retrying)
 	if o.Oldest != nil {
-		fmt.Fprintf(out, "oldest\t%s\t%s, %s\n", since(o.Oldest.Began), visible(o.Oldest.XID), statusOf(o.Oldest))
+		fmt.Fprintf(out, "oldest\t%s\t%s, %s\n", display.Since(o.Oldest.Began), display.Escape(o.Oldest.XID), statusOf(o.Oldest))
 	}
 	v.rates(out, o)
 	for _, n := range o.Nodes {
 		if n.Problem != "" {
-			fmt.Fprintf(out, "node %s\t%s\t%s\n", visible(n.Address), visible(n.Role), visible(n.Problem))
+			fmt.Fprintf(out, "node %s\t%s\t%s\n", display.Escape(n.Address), display.Escape(n.Role), display.Escape(n.Problem))
 		}
 	}
 	for _, w := range o.Warnings {
 		about := "services"
 		if w.Node != "" {
-			about = "node " + visible(w.Node)
+			about = "node " + display.Escape(w.Node)
 		}
-		fmt.Fprintf(out, "%s\twarning\t%s: %s\n", about, visible(w.Found), visible(w.Remedy))
+		fmt.Fprintf(out, "%s\twarning\t%s: %s\n", about, display.Escape(w.Found), display.Escape(w.Remedy))
 	}
 	for _, away := range o.Away {
-		fmt.Fprintf(out, "\nservice away\t%s\t%d waiting for %s: %s\n", since(away.Since), away.Transactions, visible(away.Resource), visible(away.Reason))
+		fmt.Fprintf(out, "\nservice away\t%s\t%d waiting for %s: %s\n", display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
 	}
 	fmt.Fprintln(out)
 	if len(s.Stuck) > 0 {

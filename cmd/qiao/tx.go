@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -113,7 +114,7 @@ func (a *asking) follow(ctx context.Context, out io.Writer, xid string, seen uin
 		case isUnavailable(err) && seen != 0:
 			if !told {
 				told = true
-				fmt.Fprintf(os.Stderr, "its current status is not known: %s\n", visible(err.Error()))
+				fmt.Fprintf(os.Stderr, "its current status is not known: %s\n", display.Escape(err.Error()))
 			}
 		case err != nil:
 			return last, err

@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -23,7 +24,7 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 	fmt.Fprintln(columns, "XID\tSTATUS\tAGE\tBRANCHES\tLOCKS\tAPPLICATION\tNAME")
 	for i := range page.Items {
 		t := &page.Items[i]
-		fmt.Fprintf(columns, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", visible(t.XID), statusOf(t), since(t.Began),
+		fmt.Fprintf(columns, "%s\t%s\t%s\t%d\t%d\t%s\t%s\n", display.Escape(t.XID), statusOf(t), display.Since(t.Began),
 			t.Branches, t.Locks, cell(t.Application), cell(t.Name))
 	}
 	_ = columns.Flush() // a strings.Builder takes everything
@@ -31,32 +32,23 @@ func printTransactions(out io.Writer, page operator.Page[operator.Transaction]) 
 		fmt.Fprintln(out, row)
 		if i > 0 && page.Items[i-1].Reason != "" {
 			first, _, _ := strings.Cut(page.Items[i-1].Reason, "\n")
-			fmt.Fprintf(out, "    %s\n", visible(shortened(first, 400)))
+			fmt.Fprintf(out, "    %s\n", display.Escape(display.Truncate(first, 400)))
 		}
 	}
 	if page.Next != "" {
 		fmt.Fprintf(out, "there are more: --cursor %s\n", page.Next)
 	}
 	if i := slices.IndexFunc(page.Items, func(t operator.Transaction) bool { return t.Reason != "" }); i >= 0 {
-		fmt.Fprintf(out, "\nWhat you can do: qiao tx show %s\n", visible(page.Items[i].XID))
+		fmt.Fprintf(out, "\nWhat you can do: qiao tx show %s\n", display.Escape(page.Items[i].XID))
 	}
 }
 
 // statusOf is the status, with what an operator changed about it.
 func statusOf(t *operator.Transaction) string {
 	if t.Stopped {
-		return visible(t.Status) + " (stopped)"
+		return display.Escape(t.Status) + " (stopped)"
 	}
-	return visible(t.Status)
-}
-
-// shortened is the beginning of a text that may be long.
-func shortened(text string, most int) string {
-	runes := []rune(text)
-	if len(runes) <= most {
-		return text
-	}
-	return string(runes[:most-1]) + "…"
+	return display.Escape(t.Status)
 }
 
 func printChange(out io.Writer, d *operator.Details) {
@@ -74,18 +66,18 @@ func printChange(out io.Writer, d *operator.Details) {
 const longOpen = 3 * time.Second
 
 func printDetails(out io.Writer, d *operator.Details) {
-	fmt.Fprintf(out, "%s\n\n", visible(d.XID))
+	fmt.Fprintf(out, "%s\n\n", display.Escape(d.XID))
 	fmt.Fprintf(out, "status\t%s (%s)\n", statusOf(&d.Transaction), d.Phase)
 	if d.Phase == operator.Ended {
 		printRecords(out, d.Audit)
 		return
 	}
-	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", orDash(d.Name), orDash(d.Application), orDash(d.Group))
-	fmt.Fprintf(out, "age\t%s, since %s\n", since(d.Began), d.Began.Local().Format(time.DateTime))
+	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", display.OrDash(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
+	fmt.Fprintf(out, "age\t%s, since %s\n", display.Since(d.Began), d.Began.Local().Format(time.DateTime))
 	switch {
 	case d.Phase == operator.Open:
 		fmt.Fprintf(out, "time-out\t%s\n", in(d.Deadline))
-		fmt.Fprintf(out, "waits for\t%s, which has not committed or rolled back yet\n", orDash(d.Application))
+		fmt.Fprintf(out, "waits for\t%s, which has not committed or rolled back yet\n", display.OrDash(d.Application))
 		if time.Since(d.Began) > longOpen {
 			fmt.Fprint(out, "\tone of its calls may hang: `qiao doctor --dsn '…'` tells whether a lock in a service's database keeps it waiting\n")
 		}
@@ -98,7 +90,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 		fmt.Fprintf(out, "reason\t%s\n", visibleLines(d.Reason, "\n\t"))
 	}
 	for _, saga := range d.Sagas {
-		fmt.Fprintf(out, "saga\t%s: %s\n", visible(saga.Machine), visible(strings.Join(statesBegun(saga.States), ", ")))
+		fmt.Fprintf(out, "saga\t%s: %s\n", display.Escape(saga.Machine), display.Escape(strings.Join(statesBegun(saga.States), ", ")))
 	}
 	for i := range d.Parts {
 		printBranch(out, &d.Parts[i], d.Reason)
@@ -115,7 +107,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 			fmt.Fprintf(out, "  start the services that are not connected\n      %s\n", then)
 		}
 		for _, offer := range d.Actions {
-			fmt.Fprintf(out, "  %s\n      %s\n", visible(offer.Command), visible(offer.Consequence))
+			fmt.Fprintf(out, "  %s\n      %s\n", display.Escape(offer.Command), display.Escape(offer.Consequence))
 		}
 	}
 }
@@ -134,7 +126,7 @@ func statesBegun(states []operator.SagaState) (all []string) {
 func visibleLines(text, between string) string {
 	lines := strings.Split(text, "\n")
 	for i, line := range lines {
-		lines[i] = visible(line)
+		lines[i] = display.Escape(line)
 	}
 	return strings.Join(lines, between)
 }
@@ -142,15 +134,15 @@ func visibleLines(text, between string) string {
 // in tells how far ahead a moment is.
 func in(at time.Time) string {
 	if left := time.Until(at); left > 0 {
-		return "in " + age(left)
+		return "in " + display.Duration(left)
 	}
 	return "now"
 }
 
 // printBranch leaves out an error that is the transaction's reason, which is above.
 func printBranch(out io.Writer, b *operator.Branch, reason string) {
-	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, visible(b.Type), visible(b.Status))
-	fmt.Fprintf(out, "  resource\t%s\n", visible(b.Resource))
+	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
+	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
 	connected := "no service is connected that can carry out its orders"
 	switch {
 	case b.Connected && b.Gone:
@@ -158,11 +150,11 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	case b.Connected:
 		connected = "connected"
 	}
-	fmt.Fprintf(out, "  service\t%s; %s\n", orDash(b.Client), connected)
+	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(b.Client), connected)
 	if b.Error != "" {
 		when, text := "", visibleLines(b.Error, "\n\t")
 		if b.ErrorAt != nil {
-			when = since(*b.ErrorAt) + " ago: "
+			when = display.Since(*b.ErrorAt) + " ago: "
 		}
 		if b.Error == reason {
 			text = "the reason above"
@@ -174,7 +166,7 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 		if b.LockCount > len(b.Locks) {
 			more = fmt.Sprintf(" and %d more", b.LockCount-len(b.Locks))
 		}
-		fmt.Fprintf(out, "  locks\t%s%s\n", visible(strings.Join(b.Locks, ", ")), more)
+		fmt.Fprintf(out, "  locks\t%s%s\n", display.Escape(strings.Join(b.Locks, ", ")), more)
 	}
 }
 
@@ -183,7 +175,7 @@ func printWaits(out io.Writer, waits []operator.Wait) {
 		if i == 0 {
 			fmt.Fprint(out, "\nWaiting for its rows:\n")
 		}
-		fmt.Fprintf(out, "  %s\tfor %s:%s\tsince %s\n", visible(w.XID), visible(w.Table), visible(w.Key), since(w.Since))
+		fmt.Fprintf(out, "  %s\tfor %s:%s\tsince %s\n", display.Escape(w.XID), display.Escape(w.Table), display.Escape(w.Key), display.Since(w.Since))
 	}
 }
 
@@ -203,7 +195,7 @@ func recordLine(r *operator.Record) string {
 		what += fmt.Sprintf(" branch %d", r.Branch)
 	}
 	return fmt.Sprintf("%s\t%s\t%s (%s)\t%s → %s\t%s", r.At.Local().Format(time.DateTime), what,
-		orDash(r.Who), visible(r.From), orDash(r.Before), orDash(r.After), visible(r.Reason))
+		display.OrDash(r.Who), display.Escape(r.From), display.OrDash(r.Before), display.OrDash(r.After), display.Escape(r.Reason))
 }
 
 func printAudit(out io.Writer, page operator.Page[operator.Record]) {
@@ -214,7 +206,7 @@ func printAudit(out io.Writer, page operator.Page[operator.Record]) {
 	fmt.Fprintln(out, "XID, ACCOUNT OR NODE\tTIME\tACTION\tBY (FROM)\tBEFORE → AFTER\tREASON")
 	for i := range page.Items {
 		r := &page.Items[i]
-		fmt.Fprintf(out, "%s\t%s\n", orDash(r.XID+r.Account+r.Node), recordLine(r))
+		fmt.Fprintf(out, "%s\t%s\n", display.OrDash(r.XID+r.Account+r.Node), recordLine(r))
 	}
 	if page.Next != "" {
 		fmt.Fprintf(out, "there are more: --cursor %s\n", page.Next)

@@ -1,4 +1,4 @@
-package main
+package backends
 
 import (
 	"context"
@@ -47,7 +47,7 @@ func TestTheRegistryGetsANewPassword(t *testing.T) {
 		open := func(password string) (daemon.Registry, error) { return &guarded{password, &valid}, nil }
 		current, err := open("first")
 		require.NoError(t, err)
-		r := &admitted{open: open, now: func() string { return file.Load().(string) }, current: current, password: "first"}
+		r := &reloadingRegistry{open: open, readPassword: func() string { return file.Load().(string) }, current: current, password: "first"}
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- r.Announce(ctx, "10.0.0.1:8091", func(err error) { why.Store(fmt.Sprint(err)) }) }()

@@ -1,4 +1,4 @@
-package main
+package doctor
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/dbcheck"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
@@ -21,7 +22,7 @@ import (
 
 // checkDatabase looks at a service's database.
 func (d *doctor) checkDatabase(ctx context.Context) {
-	db, err := sql.Open(d.driver, d.dsn)
+	db, err := sql.Open(d.Driver, d.DSN)
 	if err == nil {
 		defer func() { _ = db.Close() }()
 		err = db.PingContext(ctx)
@@ -37,7 +38,7 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 
 // checkAT opens the database as a service does.
 func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
-	opened, err := datasource.Open(ctx, nobody{}, datasource.Config{Driver: d.driver, DSN: d.dsn})
+	opened, err := datasource.Open(ctx, noopCoordinator{}, datasource.Config{Driver: d.Driver, DSN: d.DSN})
 	if err == nil {
 		defer func() { _ = opened.Close() }()
 	}
@@ -47,7 +48,7 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 			"if its services use AT, create it with `qiao undo-table`; XA and TCC need none")
 	case err != nil:
 		d.problem("database", err.Error(), "the service would fail with the same error when it starts")
-	case readOnly(ctx, db, d.driver):
+	case readOnly(ctx, db, d.Driver):
 		d.problem("database", "it is read-only, so services can neither write to it nor roll back what they have written",
 			"make it writable (a failover or a full disk can leave it read-only), or connect the services to the primary")
 	default:
@@ -59,7 +60,7 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 // checkUse notes the tables that AT refuses, and signs of a second cluster. Neither need be a problem: global
 // transactions may leave those tables alone, and two clusters may have different tables.
 func (d *doctor) checkUse(ctx context.Context, db *sql.DB) {
-	dialect, _ := datasource.DialectOf(d.driver) // the data source has opened with it
+	dialect, _ := datasource.DialectOf(d.Driver) // the data source has opened with it
 	found, err := dbcheck.Tables(ctx, db, dialect)
 	d.notes("tables", found, err, "AT accepts all that this user sees")
 	if d.nodes != nil {
@@ -82,7 +83,7 @@ func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine st
 
 // knows reports whether the server has a transaction or its outcome.
 func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
-	_, err := d.Transaction(ctx, x)
+	_, err := d.Client.Transaction(ctx, x)
 	var answered *operator.Error
 	if errors.As(err, &answered) && answered.Code == operator.CodeNotFound {
 		return false, nil
@@ -122,7 +123,7 @@ var lockWaits = map[string]struct{ query, end string }{
 
 // checkLocks names the sessions that keep others waiting in a service's database, of which the server knows nothing.
 func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
-	ask, known := lockWaits[d.driver]
+	ask, known := lockWaits[d.Driver]
 	if !known {
 		return
 	}
@@ -146,7 +147,7 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 			who, remedy = "a prepared branch of XA", "it ends with its global transaction"+d.oldestPrepared(ctx, db)
 		}
 		d.problem("locks", fmt.Sprintf("%s keeps others waiting for its locks in the database: %d, the longest for %s, with %s",
-			who, waiting, time.Duration(seconds)*time.Second, shortened(what, 200)), remedy)
+			who, waiting, time.Duration(seconds)*time.Second, display.Truncate(what, 200)), remedy)
 	}
 	switch err = cmp.Or(err, rows.Err()); {
 	case err != nil:
@@ -158,7 +159,7 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 
 // oldestPrepared names the transaction whose branch has been prepared for longest, as the database does not tell which one others wait for.
 func (d *doctor) oldestPrepared(ctx context.Context, db *sql.DB) string {
-	prepared, err := datasource.InDoubt(ctx, db, dialects[d.driver])
+	prepared, err := datasource.InDoubt(ctx, db, dialects[d.Driver])
 	if err != nil || len(prepared) == 0 {
 		return ": `qiao tx list --older-than 3s`"
 	}
@@ -175,7 +176,7 @@ const maxPrepared = 100
 // checkPrepared names the branches of XA that nobody ends any more, and that keep their rows locked until somebody does: the server has
 // lost its data, or the database has got back what was prepared when it was backed up.
 func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
-	dialect, known := dialects[d.driver]
+	dialect, known := dialects[d.Driver]
 	if !known {
 		return
 	}
@@ -203,7 +204,7 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 
 // remedyFor says how to end a prepared branch whose transaction is not open, and nothing of others.
 func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) string {
-	t, err := d.Transaction(ctx, b.XID)
+	t, err := d.Client.Transaction(ctx, b.XID)
 	var answered *operator.Error
 	switch {
 	case err != nil && !(errors.As(err, &answered) && answered.Code == operator.CodeNotFound), err == nil && t.Phase != operator.Ended:
@@ -217,7 +218,7 @@ func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) st
 		b.Commit + "; or: " + b.Rollback
 }
 
-// nobody is a coordinator for a database that is only looked at.
-type nobody struct{ rm.Coordinator }
+// noopCoordinator is a coordinator for a database that is only looked at.
+type noopCoordinator struct{ rm.Coordinator }
 
-func (nobody) RegisterResource(context.Context, rm.Resource) error { return nil }
+func (noopCoordinator) RegisterResource(context.Context, rm.Resource) error { return nil }

@@ -1,36 +1,28 @@
-package main
+package doctor
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
 	"maps"
-	"net"
-	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/internal/certs"
-	"github.com/qiao-tx/qiao/server/config"
-	"github.com/qiao-tx/qiao/server/daemon"
 	"github.com/qiao-tx/qiao/server/operator"
-	"github.com/qiao-tx/qiao/storage/disk"
 )
 
-// askServer looks at a running server and, through it, at the others.
-func (d *doctor) askServer(ctx context.Context) {
-	o, ok := d.checkNode(ctx, d.server)
+// checkServers looks at a running server and, through it, at the others.
+func (d *doctor) checkServers(ctx context.Context) {
+	o, ok := d.checkNode(ctx, d.Server)
 	if !ok {
 		return
 	}
 	d.checkAccounts(ctx)
-	nodes := map[string][]string{o.Version: {d.server}}
+	nodes := map[string][]string{o.Version: {d.Server}}
 	for _, n := range o.Nodes {
 		d.nodes = append(d.nodes, n.Address)
 		switch {
@@ -51,7 +43,7 @@ func (d *doctor) askServer(ctx context.Context) {
 		d.problem(check, w.Found, w.Remedy)
 	}
 	for _, away := range o.Away {
-		d.problem("services", fmt.Sprintf("%s has not carried out its orders for %s (transactions that wait: %d): %s", away.Resource, since(away.Since), away.Transactions, strings.TrimSpace(away.Reason)),
+		d.problem("services", fmt.Sprintf("%s has not carried out its orders for %s (transactions that wait: %d): %s", away.Resource, display.Since(away.Since), away.Transactions, strings.TrimSpace(away.Reason)),
 			"start or repair "+cmp.Or(away.Application, "the service that owns this resource")+"; `qiao tx show "+away.XID+"` tells more")
 	}
 	stuck := o.ForOperator+o.Blocking > 0 && d.checkStuck(ctx, &o)
@@ -59,24 +51,24 @@ func (d *doctor) askServer(ctx context.Context) {
 		d.note("transactions", fmt.Sprintf("they take long, or a service hangs: %d have used up half of their time without a decision", o.Lingering),
 			"`qiao tx list --stuck` shows how far each has come; `qiao doctor --dsn '…'` whether a service's database keeps it waiting")
 	}
-	if leaderless(&o) {
-		d.problem("cluster", "this node knows of no leader, without which nothing is decided, and nobody knows which transactions wait", startMore)
+	if Leaderless(&o) {
+		d.problem("cluster", "this node knows of no leader, without which nothing is decided, and nobody knows which transactions wait", leaderlessRemedy)
 		return
 	}
 	if len(o.Away) == 0 && !stuck {
 		found := fmt.Sprintf("%d are open, and none waits for a service or an operator", o.Open)
 		if o.Oldest != nil {
-			found += fmt.Sprintf("; the oldest is %s old: `qiao tx show %s`", since(o.Oldest.Began), o.Oldest.XID)
+			found += fmt.Sprintf("; the oldest is %s old: `qiao tx show %s`", display.Since(o.Oldest.Began), o.Oldest.XID)
 		}
 		d.fine("transactions", found)
 	}
 }
 
-// startMore is what to do when nobody leads a cluster.
-const startMore = "start the nodes that do not answer: more than half of all have to be connected; docs/cluster.md says what to do if disks are lost"
+// leaderlessRemedy is what to do when nobody leads a cluster.
+const leaderlessRemedy = "start the nodes that do not answer: more than half of all have to be connected; docs/cluster.md says what to do if disks are lost"
 
-// leaderless tells whether a server is a node of a cluster and knows of none that leads.
-func leaderless(o *operator.Overview) bool {
+// Leaderless tells whether a server is a node of a cluster and knows of none that leads.
+func Leaderless(o *operator.Overview) bool {
 	follows := func(n operator.Node) bool { return n.Role == "follower" }
 	leads := func(n operator.Node) bool { return n.Role == "leader" }
 	return slices.ContainsFunc(o.Nodes, follows) && !slices.ContainsFunc(o.Nodes, leads)
@@ -88,38 +80,49 @@ const maxStuck = 5
 // checkStuck names the transactions that somebody has to end, and tells whether there are any. Those that wait for a service are told
 // by the service.
 func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
-	page, err := collect(maxStuck, "", io.Discard, func(limit int, cursor string) (operator.Page[operator.Transaction], error) {
-		page, err := d.Transactions(ctx, operator.Filter{Stuck: true, Limit: operator.MaxPage, Cursor: cursor})
-		page.Items = slices.DeleteFunc(page.Items, func(t operator.Transaction) bool {
-			return t.Lingers || t.Phase != operator.Waiting && t.Phase != operator.Open
-		})
-		page.Items = page.Items[:min(limit, len(page.Items))]
-		return page, err
-	})
+	stuck, err := d.listStuck(ctx)
 	if err != nil {
 		d.problem("transactions", err.Error(), "see the log of the server")
 		return true
 	}
-	for i := range page.Items {
-		t := &page.Items[i]
+	for i := range stuck {
+		t := &stuck[i]
 		reason, _, _ := strings.Cut(t.Reason, "\n")
 		remedy := "`qiao tx show " + t.XID + "` says what to do"
 		if t.Phase == operator.Open {
-			remedy = "if " + orDash(t.Application) + " hangs or has died: `qiao tx rollback " + t.XID + " --reason '…'`; " +
+			remedy = "if " + display.OrDash(t.Application) + " hangs or has died: `qiao tx rollback " + t.XID + " --reason '…'`; " +
 				"if a service waits for a lock in its database: `qiao doctor --dsn '…'` names the session that has it"
 		}
-		d.problem("transaction "+t.XID, fmt.Sprintf("%s, begun %s ago: %s", t.Status, since(t.Began), shortened(reason, 400)), remedy)
+		d.problem("transaction "+t.XID, fmt.Sprintf("%s, begun %s ago: %s", t.Status, display.Since(t.Began), display.Truncate(reason, 400)), remedy)
 	}
 	// A shorter list has all: servers that share a store may count those for a while that others have put right.
-	if more := o.ForOperator + o.Blocking - len(page.Items); more > 0 && len(page.Items) == maxStuck {
+	if more := o.ForOperator + o.Blocking - len(stuck); more > 0 && len(stuck) == maxStuck {
 		d.problem("transactions", fmt.Sprintf("%d more wait for an operator, or keep others waiting", more), "`qiao tx list --stuck` lists all")
 	}
-	return len(page.Items) > 0
+	return len(stuck) > 0
+}
+
+// listStuck returns the first maxStuck transactions that wait for an operator or block others.
+func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, err error) {
+	filter := operator.Filter{Stuck: true, Limit: operator.MaxPage}
+	for {
+		page, err := d.Client.Transactions(ctx, filter)
+		if err != nil {
+			return nil, err
+		}
+		stuck = append(stuck, slices.DeleteFunc(page.Items, func(t operator.Transaction) bool {
+			return t.Lingers || t.Phase != operator.Waiting && t.Phase != operator.Open
+		})...)
+		if page.Next == "" || len(stuck) >= maxStuck {
+			return stuck[:min(len(stuck), maxStuck)], nil
+		}
+		filter.Cursor = page.Next
+	}
 }
 
 // checkAccounts tells whether people have to log in, and if not, how that begins.
 func (d *doctor) checkAccounts(ctx context.Context) {
-	self, err := d.Self(ctx)
+	self, err := d.Client.Self(ctx)
 	switch {
 	case err != nil: // a server without accounts, or one that the next check is about
 	case self.Protected:
@@ -129,30 +132,34 @@ func (d *doctor) checkAccounts(ctx context.Context) {
 	}
 }
 
-// answersWithin is how long a server may take to tell how it is. It waits for others, and for its store, for some seconds itself.
-const answersWithin = 10 * time.Second
+// overviewTimeout is how long a server may take to tell how it is. It waits for others, and for its store, for some seconds itself.
+const overviewTimeout = 10 * time.Second
+
+// maxClockSkew is by how much the clocks of two machines may differ without being reported. The
+// decision about a time-out is that of one machine, but what people read in logs is not.
+const maxClockSkew = 2 * time.Second
 
 // checkNode looks at one server: whether it answers, is ready, and has the right time.
 func (d *doctor) checkNode(ctx context.Context, address string) (o operator.Overview, ok bool) {
 	check := "server " + address
-	c, err := d.connect(address)
+	c, err := d.Connect(address)
 	if err != nil {
 		d.problem(check, err.Error(), "correct --tls-ca-file, --tls-cert-file and --tls-key-file")
 		return o, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, answersWithin)
+	ctx, cancel := context.WithTimeout(ctx, overviewTimeout)
 	defer cancel()
 	asked := time.Now()
 	o, err = c.Overview(ctx)
 	if err = certs.Explain(err); err != nil {
-		found, remedy := explained(err)
+		found, remedy := diagnose(err)
 		d.problem(check, found, remedy)
 		return o, false
 	}
 	took := time.Since(asked)
 	// The server looked at its clock at some moment while we waited.
 	ahead := o.Now.Sub(asked.Add(took / 2)).Round(time.Millisecond)
-	if ahead.Abs() > clocksDiffer+took/2 {
+	if ahead.Abs() > maxClockSkew+took/2 {
 		d.problem(check, fmt.Sprintf("its clock differs from this machine's by %s", ahead.Abs()), "synchronize the clocks of both machines, for example with chrony")
 	}
 	if o.Ready != "ok" {
@@ -175,8 +182,8 @@ func (d *doctor) checkVersions(nodes map[string][]string) {
 	d.note("versions", "the servers run different versions: "+strings.Join(versions, "; "), "if no upgrade is going on, give all of them the same version")
 }
 
-// explained tells why a server does not answer a question, and what to do.
-func explained(err error) (found, remedy string) {
+// diagnose tells why a server does not answer a question, and what to do.
+func diagnose(err error) (found, remedy string) {
 	var tls *certs.Error
 	var answered *operator.Error
 	switch {
@@ -186,64 +193,4 @@ func explained(err error) (found, remedy string) {
 		return answered.Message, answered.Remedy
 	}
 	return err.Error(), "start the server, or name another with --server"
-}
-
-// askAsConfigured takes the address of the server, and its certificates, from its settings. What is wrong with them
-// checkConfiguration says.
-func (d *doctor) askAsConfigured() {
-	loaded, err := config.Load(config.Sources{File: d.config, Environ: os.Environ()})
-	if err != nil {
-		return
-	}
-	cfg, err := daemon.ForCluster(loaded.Config, slog.New(slog.DiscardHandler))
-	if err != nil {
-		return
-	}
-	host, port, err := net.SplitHostPort(cfg.Listen)
-	if err != nil || port == "0" {
-		return
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip.IsUnspecified() {
-		host = "127.0.0.1"
-	}
-	d.server = net.JoinHostPort(host, port)
-	if cfg.TLS.On() && d.tls == (certs.Files{}) { // without authorities the certificate itself is one
-		d.tls = certs.Files{CA: cmp.Or(cfg.TLS.CAFile, cfg.TLS.CertFile), Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile}
-	}
-}
-
-// checkConfiguration reads a server's settings as the server would, and looks at its disk.
-func (d *doctor) checkConfiguration() {
-	loaded, err := config.Load(config.Sources{File: d.config, Environ: os.Environ()})
-	if err != nil {
-		d.problem("configuration", err.Error(), "correct the file; docs/configuration.md explains each setting")
-		return
-	}
-	for _, warning := range loaded.Warnings {
-		d.problem("configuration", warning, "correct the file, or the environment")
-	}
-	if len(loaded.Warnings) == 0 {
-		d.fine("configuration", d.config+" is valid")
-	}
-	reserve := int64(loaded.DiskReserveMiB)
-	dir := existing(loaded.Data)
-	free, err := disk.FreeBytes(dir)
-	switch free >>= 20; {
-	case err != nil:
-		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")
-	case free < disk.NearReserve*reserve:
-		d.problem("disk", fmt.Sprintf("%d MiB are free at %s; below %d MiB the server refuses new transactions", free, loaded.Data, reserve), daemon.MakeRoom)
-	default:
-		d.fine("disk", fmt.Sprintf("%d MiB are free at %s", free, loaded.Data))
-	}
-}
-
-// existing is a directory, or the nearest one above it that exists.
-func existing(dir string) string {
-	for {
-		if _, err := os.Stat(dir); err == nil || filepath.Dir(dir) == dir {
-			return dir
-		}
-		dir = filepath.Dir(dir)
-	}
 }

@@ -199,8 +199,8 @@ func (p *serverProcess) healthy() bool {
 	return response.StatusCode == http.StatusOK
 }
 
-// sickFlags have the server try again soon.
-var sickFlags = []string{"--answer-timeout", "1s", "--retry-after", "200ms", "--retry-max", "1s"}
+// fastRetryFlags have the server try again soon.
+var fastRetryFlags = []string{"--answer-timeout", "1s", "--retry-after", "200ms", "--retry-max", "1s"}
 
 // While the disk under the database is full nothing new begins, and a client is told that
 // it may ask again; what is open is decided, and all of it ends when there is room.
@@ -211,7 +211,7 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 			t.Setenv("TMPDIR", disk.Dir)
 			_, flags := ownDatabase(t, kind)
 			t.Setenv("TMPDIR", "")
-			p := startServerProcess(t, t.TempDir(), append(flags, sickFlags...)...)
+			p := startServerProcess(t, t.TempDir(), append(flags, fastRetryFlags...)...)
 			s := openShop(t, p)
 			full := make(chan struct{})
 			var ready, open sync.WaitGroup
@@ -240,7 +240,7 @@ func TestTheDiskUnderTheDatabaseIsFull(t *testing.T) {
 }
 
 // A store that stands still for longer than the server's lease fails nothing that can
-// wait; the server says that it is sick, answers whoever reads its figures, and goes on.
+// wait; the server says that it is unhealthy, answers whoever reads its figures, and goes on.
 func TestTheStoreStandsStill(t *testing.T) {
 	t.Parallel()
 	stores := map[string]func(t *testing.T) (*testenv.Server, []string){
@@ -253,7 +253,7 @@ func TestTheStoreStandsStill(t *testing.T) {
 	for name, start := range stores {
 		t.Run(name, func(t *testing.T) {
 			store, flags := start(t)
-			p := startServerProcess(t, t.TempDir(), append(flags, sickFlags...)...)
+			p := startServerProcess(t, t.TempDir(), append(flags, fastRetryFlags...)...)
 			s := openShop(t, p)
 			stop := s.buyers(16)
 			require.Eventually(t, func() bool { return p.figure("qiao_transactions_committed_total") > 20 }, serverPatience, 20*time.Millisecond)
@@ -283,7 +283,7 @@ func TestRedisIsFull(t *testing.T) {
 			flags, redis := onRedis(t)
 			t.Setenv("TMPDIR", "")
 			redis.Do(t, "CONFIG SET appendfsync always")
-			p := startServerProcess(t, t.TempDir(), append(flags, sickFlags...)...)
+			p := startServerProcess(t, t.TempDir(), append(flags, fastRetryFlags...)...)
 			s := openShop(t, p)
 			open, decided := make(chan struct{}), make(chan error, 1)
 			go func() { decided <- s.buyWithin(longAfter, func() { <-open }) }()

@@ -1,4 +1,4 @@
-package main
+package backends
 
 import (
 	"context"
@@ -6,11 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"runtime/debug"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
@@ -22,9 +20,9 @@ import (
 	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
-// openStore opens the store that store.mode names, unless it is half a copy.
-func openStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
-	opened, err := openStoreOf(ctx, cfg, address, logger)
+// OpenStore opens the store that store.mode names, unless an unfinished copy has left it incomplete.
+func OpenStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
+	opened, err := OpenStoreUnchecked(ctx, cfg, address, logger)
 	if err != nil {
 		return opened, err
 	}
@@ -37,8 +35,8 @@ func openStore(ctx context.Context, cfg *config.Config, address string, logger *
 	return opened, nil
 }
 
-// openStoreOf opens the store that store.mode names.
-func openStoreOf(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
+// OpenStoreUnchecked opens the store that store.mode names, even if a copy into it is unfinished.
+func OpenStoreUnchecked(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
 	if strings.EqualFold(cfg.StoreMode, "db") {
 		return openDatabaseStore(ctx, cfg, address, logger)
 	}
@@ -63,8 +61,8 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	place := protocol.HideCredentials(db.URL) // some Java drivers take them there
 	store, err := sqldb.Open(ctx, sqldb.Config{
-		Type: kind, DSN: dsn, PasswordNow: passwordNow(db.PasswordFile, password), CreateTables: db.CreateTables, Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease,
-		Logger: logger,
+		Type: kind, DSN: dsn, PasswordNow: passwordReader(db.PasswordFile, password), CreateTables: db.CreateTables,
+		Existing: db.Existing, Connections: db.Connections, Address: address, Lease: db.NodeLease, Logger: logger,
 	})
 	if err != nil {
 		return daemon.Opened{}, fmt.Errorf("open the store in %s: %w", place, err)
@@ -74,34 +72,6 @@ func openDatabaseStore(ctx context.Context, cfg *config.Config, address string, 
 	}
 	logger.Info("the store is open", "url", place, "worker", store.WorkerID(), "transactions", store.Stats().Globals)
 	return daemon.Opened{Store: store, Worker: store.WorkerID, Place: place}, nil
-}
-
-// readPassword reads the file that a setting names, if it names one.
-func readPassword(setting, file string) (string, error) {
-	if file == "" {
-		return "", nil
-	}
-	password, err := os.ReadFile(file)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", setting, err)
-	}
-	return strings.TrimRight(string(password), "\r\n"), nil
-}
-
-// passwordNow returns a function that reads the file again, as the password may change while the server runs. While the file is missing
-// or empty, the last password holds. It is nil without a file, and for one that can be read only once, such as a pipe.
-func passwordNow(file, first string) func() string {
-	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
-		return nil
-	}
-	var last atomic.Value
-	last.Store(first)
-	return func() string {
-		if password, err := readPassword("password-file", file); err == nil && password != "" {
-			last.Store(password)
-		}
-		return last.Load().(string)
-	}
 }
 
 func openRedisStore(ctx context.Context, cfg *config.Config, address string, logger *slog.Logger) (daemon.Opened, error) {
@@ -130,7 +100,7 @@ func openRedisStore(ctx context.Context, cfg *config.Config, address string, log
 		Mode: mode, Address: net.JoinHostPort(r.Host, strconv.Itoa(r.Port)),
 		MasterName: r.MasterName, Sentinels: config.Hosts(r.SentinelHosts), SentinelUser: r.SentinelUser, SentinelPassword: sentinelPassword,
 		Nodes: config.Hosts(r.ClusterNodes), HashTag: r.HashTag, User: r.User, Password: password, Database: r.Database,
-		PasswordNow: passwordNow(r.PasswordFile, password),
+		PasswordNow: passwordReader(r.PasswordFile, password),
 		Connections: r.Connections, WaitReplicas: r.WaitReplicas, WaitTimeout: r.WaitTimeout,
 		Node: address, Lease: r.NodeLease, Logger: logger,
 	})

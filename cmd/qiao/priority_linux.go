@@ -6,9 +6,9 @@ import (
 	"syscall"
 )
 
-// giveWay has all other processes go first, from now on. On Linux each thread has a priority of its own, which those
-// that it starts take over. It is no matter if it fails.
-func giveWay() {
+// lowerPriority renices this process to the lowest priority, as far as it can. On Linux each thread has its own
+// priority, which new threads inherit.
+func lowerPriority() {
 	const lowest = 19
 	threads, _ := os.ReadDir("/proc/self/task")
 	for _, thread := range threads {

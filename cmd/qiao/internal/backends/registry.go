@@ -1,4 +1,4 @@
-package main
+package backends
 
 import (
 	"context"
@@ -87,15 +87,15 @@ func registryOf(cfg *config.Config, logger *slog.Logger) (of registry, named boo
 	return registry{}, false
 }
 
-// openRegistry makes the registry of the configuration, or nil. It does not
+// OpenRegistry makes the registry of the configuration, or nil. It does not
 // connect yet.
-func openRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, error) {
+func OpenRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, error) {
 	of, named := registryOf(cfg, logger)
 	if !named {
 		return nil, nil
 	}
 	prefix := "registry." + of.section
-	password, secure, err := admission(of.passwordFile, of.Secure, logger)
+	password, secure, err := readCredentials(of.passwordFile, of.Secure, logger)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", prefix, err)
 	}
@@ -103,60 +103,36 @@ func openRegistry(cfg *config.Config, logger *slog.Logger) (daemon.Registry, err
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", prefix, err)
 	}
-	r := &admitted{
+	r := &reloadingRegistry{
 		current: opened, password: password,
-		now:  passwordNow(of.passwordFile, password),
-		open: func(password string) (daemon.Registry, error) { return of.open(password, secure) },
+		readPassword: passwordReader(of.passwordFile, password),
+		open:         func(password string) (daemon.Registry, error) { return of.open(password, secure) },
 	}
 	encrypt := "set " + prefix + ".tls"
 	if of.section == "etcd3" {
 		encrypt = "write https:// in " + prefix + ".server-addr"
 	}
-	return advised{r, certs.Other{Name: of.name, Encrypt: encrypt, Authorities: prefix + ".ca-file", Own: prefix + ".cert-file"}}, nil
+	return advisedRegistry{r, certs.Other{Name: of.name, Encrypt: encrypt, Authorities: prefix + ".ca-file", Own: prefix + ".cert-file"}}, nil
 }
 
-// advised is a registry whose errors say what to do about TLS.
-type advised struct {
+// advisedRegistry is a registry whose errors say what to do about TLS.
+type advisedRegistry struct {
 	daemon.Registry
 	server certs.Other
 }
 
-func (a advised) Resolve(ctx context.Context) ([]string, error) {
+func (a advisedRegistry) Resolve(ctx context.Context) ([]string, error) {
 	all, err := a.Registry.Resolve(ctx)
 	return all, a.server.Explain(err)
 }
 
-func (a advised) Announce(ctx context.Context, address string, state func(error)) error {
+func (a advisedRegistry) Announce(ctx context.Context, address string, state func(error)) error {
 	return a.Registry.Announce(ctx, address, func(err error) { state(a.server.Explain(err)) })
 }
 
 // ServeGroups implements naming.Grouped for a registry that wants to know the groups.
-func (a advised) ServeGroups(groups func(context.Context) ([]string, error)) {
+func (a advisedRegistry) ServeGroups(groups func(context.Context) ([]string, error)) {
 	if r, wants := a.Registry.(naming.Grouped); wants {
 		r.ServeGroups(groups)
 	}
-}
-
-// admission reads what another server lets this one in by.
-func admission(passwordFile string, s config.Secure, logger *slog.Logger) (password string, secure *tls.Config, err error) {
-	if password, err = readPassword("password-file", passwordFile); err != nil {
-		return "", nil, err
-	}
-	if password == "" && passwordFile != "" {
-		return "", nil, fmt.Errorf("password-file: %s is empty", passwordFile)
-	}
-	secure, err = secured(s, logger)
-	return password, secure, err
-}
-
-// secured is the configuration of connections with TLS, or nil without.
-func secured(s config.Secure, logger *slog.Logger) (*tls.Config, error) {
-	if !s.TLS {
-		return nil, nil
-	}
-	source, err := certs.Open(certs.Files{Cert: s.CertFile, Key: s.KeyFile, CA: s.CAFile}, logger)
-	if err != nil {
-		return nil, fmt.Errorf("ca-file, cert-file and key-file: %w", err)
-	}
-	return source.Lasting(), nil
 }

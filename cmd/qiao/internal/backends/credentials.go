@@ -1,0 +1,65 @@
+package backends
+
+import (
+	"crypto/tls"
+	"fmt"
+	"log/slog"
+	"os"
+	"strings"
+	"sync/atomic"
+
+	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/server/config"
+)
+
+// readPassword reads the file that a setting names, if it names one.
+func readPassword(setting, file string) (string, error) {
+	if file == "" {
+		return "", nil
+	}
+	password, err := os.ReadFile(file)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", setting, err)
+	}
+	return strings.TrimRight(string(password), "\r\n"), nil
+}
+
+// passwordReader returns a function that reads the file again, as the password may change while the server runs. While the file is missing
+// or empty, the last password holds. It is nil without a file, and for one that can be read only once, such as a pipe.
+func passwordReader(file, first string) func() string {
+	if info, err := os.Stat(file); err != nil || !info.Mode().IsRegular() {
+		return nil
+	}
+	var last atomic.Value
+	last.Store(first)
+	return func() string {
+		if password, err := readPassword("password-file", file); err == nil && password != "" {
+			last.Store(password)
+		}
+		return last.Load().(string)
+	}
+}
+
+// readCredentials reads the password and the TLS files for a registry or a configuration centre.
+func readCredentials(passwordFile string, s config.Secure, logger *slog.Logger) (password string, secure *tls.Config, err error) {
+	if password, err = readPassword("password-file", passwordFile); err != nil {
+		return "", nil, err
+	}
+	if password == "" && passwordFile != "" {
+		return "", nil, fmt.Errorf("password-file: %s is empty", passwordFile)
+	}
+	secure, err = clientTLS(s, logger)
+	return password, secure, err
+}
+
+// clientTLS is the configuration of connections with TLS, or nil without.
+func clientTLS(s config.Secure, logger *slog.Logger) (*tls.Config, error) {
+	if !s.TLS {
+		return nil, nil
+	}
+	source, err := certs.Open(certs.Files{Cert: s.CertFile, Key: s.KeyFile, CA: s.CAFile}, logger)
+	if err != nil {
+		return nil, fmt.Errorf("ca-file, cert-file and key-file: %w", err)
+	}
+	return source.Lasting(), nil
+}

@@ -1,0 +1,47 @@
+package doctor
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/qiao-tx/qiao/server/config"
+	"github.com/qiao-tx/qiao/server/daemon"
+	"github.com/qiao-tx/qiao/storage/disk"
+)
+
+// checkConfiguration reads a server's settings as the server would, and looks at its disk.
+func (d *doctor) checkConfiguration() {
+	loaded, err := config.Load(config.Sources{File: d.File, Environ: os.Environ()})
+	if err != nil {
+		d.problem("configuration", err.Error(), "correct the file; docs/configuration.md explains each setting")
+		return
+	}
+	for _, warning := range loaded.Warnings {
+		d.problem("configuration", warning, "correct the file, or the environment")
+	}
+	if len(loaded.Warnings) == 0 {
+		d.fine("configuration", d.File+" is valid")
+	}
+	reserve := int64(loaded.DiskReserveMiB)
+	dir := nearestExisting(loaded.Data)
+	free, err := disk.FreeBytes(dir)
+	switch free >>= 20; {
+	case err != nil:
+		d.problem("disk", fmt.Sprintf("the data directory %s cannot be examined: %v", loaded.Data, err), "run this command on the server's machine, as the server's user")
+	case free < disk.NearReserve*reserve:
+		d.problem("disk", fmt.Sprintf("%d MiB are free at %s; below %d MiB the server refuses new transactions", free, loaded.Data, reserve), daemon.MakeRoom)
+	default:
+		d.fine("disk", fmt.Sprintf("%d MiB are free at %s", free, loaded.Data))
+	}
+}
+
+// nearestExisting is a directory, or the nearest one above it that exists.
+func nearestExisting(dir string) string {
+	for {
+		if _, err := os.Stat(dir); err == nil || filepath.Dir(dir) == dir {
+			return dir
+		}
+		dir = filepath.Dir(dir)
+	}
+}

@@ -1,0 +1,66 @@
+// Package doctor has the checks of qiao doctor: of running servers, of their settings, and of a service's database.
+// No check changes anything.
+package doctor
+
+import (
+	"context"
+
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// Finding is what one check of qiao doctor says.
+type Finding struct {
+	Check string `json:"check"`
+	OK    bool   `json:"ok"`
+	// Found is a sentence: the problem, or what is in order.
+	Found string `json:"found"`
+	// Remedy says what to do about a problem, or how to see whether there is one.
+	Remedy string `json:"remedy,omitempty"`
+}
+
+// Config says what to check.
+type Config struct {
+	// Server is the address of any node, and Client a client of it.
+	Server string
+	Client *operator.Client
+	// Connect returns a client of the node at an address.
+	Connect func(address string) (*operator.Client, error)
+	// File is a server's configuration file. It is optional.
+	File string
+	// Driver and DSN name a service's database. They are optional; the caller registers the driver.
+	Driver, DSN string
+}
+
+// Run runs the checks that cfg allows.
+func Run(ctx context.Context, cfg Config) []Finding {
+	d := doctor{Config: cfg}
+	d.checkServers(ctx)
+	if d.File != "" {
+		d.checkConfiguration()
+	}
+	if d.DSN != "" {
+		d.checkDatabase(ctx)
+	}
+	return d.findings
+}
+
+// doctor collects the findings of one run.
+type doctor struct {
+	Config
+	findings []Finding
+	// nodes are the addresses of the cluster's nodes; nil if the server does not answer.
+	nodes []string
+}
+
+func (d *doctor) fine(check, found string) {
+	d.findings = append(d.findings, Finding{Check: check, OK: true, Found: found})
+}
+
+// note is for what may be in order, and may be a problem.
+func (d *doctor) note(check, found, remedy string) {
+	d.findings = append(d.findings, Finding{Check: check, OK: true, Found: found, Remedy: remedy})
+}
+
+func (d *doctor) problem(check, found, remedy string) {
+	d.findings = append(d.findings, Finding{Check: check, Found: found, Remedy: remedy})
+}

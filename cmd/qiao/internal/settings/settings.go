@@ -1,0 +1,174 @@
+// Package settings reloads a running server's settings when its file or its configuration centre changes.
+package settings
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"github.com/qiao-tx/qiao/client/centre"
+	"github.com/qiao-tx/qiao/client/naming/file"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/backends"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/config"
+	"github.com/qiao-tx/qiao/server/daemon"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// watcher holds a server's current settings.
+type watcher struct {
+	follower centre.Follower // of the centre, if there is one
+	log      *slog.Logger
+	level    slog.LevelVar
+
+	mu      sync.Mutex
+	sources config.Sources // with what the centre had last
+	started config.Config
+	loaded  *config.Loaded
+	// broken is why the server could not start with what the file says now, or nil.
+	broken error
+	change func(daemon.Change) // nil before the server runs
+}
+
+// Watch creates the logger and sets the hooks in parts that reload the settings. If *loaded names a configuration
+// centre, Watch replaces it with settings that include the centre's. done closes the connection to the centre.
+func Watch(ctx context.Context, sources config.Sources, loaded **config.Loaded, parts *daemon.Parts) (log *slog.Logger, done func(), err error) {
+	w := &watcher{sources: sources, loaded: *loaded, started: (*loaded).Config}
+	done = func() {}
+	if w.log, err = NewLogger(&w.loaded.Config, &w.level); err != nil {
+		return nil, nil, err
+	}
+	parts.Follow, parts.Warnings = w.follow, w.warnings
+	if w.loaded.Centre.Address == "" {
+		return w.log, done, nil
+	}
+	source, closeCentre, err := backends.OpenCentre(&w.loaded.Centre, w.log)
+	if err != nil {
+		return nil, nil, fmt.Errorf("config.centre: %w", err)
+	}
+	w.follower = centre.Follower{
+		Source: source, Wanted: config.ForServer, Take: w.applyCentre, Logger: w.log,
+		Memory: filepath.Join(w.loaded.Data, "configuration-centre.json"),
+	}
+	if err := w.follower.Start(ctx); err != nil {
+		return nil, nil, errors.Join(fmt.Errorf("config.centre: %w", err), closeCentre())
+	}
+	*loaded, w.started = w.loaded, w.loaded.Config
+	w.log, err = NewLogger(&w.loaded.Config, &w.level)
+	return w.log, func() { _ = closeCentre() }, err // nobody waits for the centre any more
+}
+
+// applyCentre applies the centre's settings.
+func (w *watcher) applyCentre(settings map[string]string) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	sources := w.sources
+	sources.Centre, sources.CentreName = settings, w.follower.Source.String()
+	return w.load(sources)
+}
+
+// reloadFile applies the current content of the file.
+func (w *watcher) reloadFile() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	err := w.load(w.sources)
+	if err != nil && (w.broken == nil || w.broken.Error() != err.Error()) {
+		w.log.Error("the changed settings cannot be used: those in force stay, and this server could not start again", "error", err)
+	}
+	w.broken = err
+}
+
+// load reads all sources again, which preserves their precedence. The caller holds mu.
+func (w *watcher) load(sources config.Sources) error {
+	next, err := config.Load(sources)
+	if err != nil {
+		return err
+	}
+	before := w.loaded
+	w.loaded, w.sources = next, sources
+	if w.change == nil {
+		return nil
+	}
+	for _, warning := range next.Warnings {
+		if !strings.Contains(strings.Join(before.Warnings, "\n"), warning) {
+			w.log.Warn(warning)
+		}
+	}
+	old := config.Settings(&before.Config)
+	for i, s := range config.Settings(&next.Config) {
+		if old[i].String() == s.String() {
+			continue
+		}
+		message := "a setting has changed"
+		if config.FromCentre(s.Key) != config.AtOnce {
+			message = "a setting has changed; the next start of this server uses it"
+		}
+		was, is := protocol.HideCredentials(old[i].String()), protocol.HideCredentials(s.String())
+		w.log.Info(message, "setting", s.Key, "old", was, "new", is, "from", next.Origin(s.Key))
+	}
+	w.change(daemon.Change{Config: next.Config, Origin: next.Origin})
+	return w.level.UnmarshalText([]byte(next.LogLevel))
+}
+
+// follow implements daemon.Parts.Follow.
+func (w *watcher) follow(ctx context.Context, change func(daemon.Change)) {
+	w.mu.Lock()
+	w.change = change
+	path := w.loaded.File
+	w.mu.Unlock()
+	var work sync.WaitGroup
+	defer work.Wait()
+	if path != "" {
+		work.Go(func() { file.NewCentre(path).Watch(ctx, w.reloadFile) })
+	}
+	if w.follower.Source == nil {
+		return
+	}
+	if err := os.MkdirAll(w.started.Data, 0o700); err != nil { // a store elsewhere does not need it
+		w.log.Debug("the directory data cannot be made", "error", err)
+	}
+	w.follower.Run(ctx)
+}
+
+// warnings implements daemon.Parts.Warnings.
+func (w *watcher) warnings() (all []operator.Warning) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.broken != nil {
+		all = append(all, operator.Warning{
+			Found:  "the settings have changed, and this server could not start with them: " + w.broken.Error(),
+			Remedy: "correct them before it has to start again; until then it goes on with those in force",
+		})
+	}
+	var waiting []string
+	old := config.Settings(&w.started)
+	for i, s := range config.Settings(&w.loaded.Config) {
+		if old[i].String() != s.String() && config.FromCentre(s.Key) != config.AtOnce {
+			waiting = append(waiting, s.Key)
+		}
+	}
+	if len(waiting) > 0 {
+		all = append(all, operator.Warning{
+			Found:  "changed settings wait for the next start of this server: " + strings.Join(waiting, ", "),
+			Remedy: "restart it, or take the change back",
+		})
+	}
+	return all
+}
+
+// NewLogger creates a server's logger, and sets level, through which the caller can change its level later.
+func NewLogger(cfg *config.Config, level *slog.LevelVar) (*slog.Logger, error) {
+	if err := level.UnmarshalText([]byte(cfg.LogLevel)); err != nil {
+		return nil, fmt.Errorf("log.level: %w", err)
+	}
+	options := &slog.HandlerOptions{Level: level}
+	if cfg.LogFormat == "json" {
+		return slog.New(slog.NewJSONHandler(os.Stderr, options)), nil
+	}
+	return slog.New(slog.NewTextHandler(os.Stderr, options)), nil
+}
