@@ -42,8 +42,19 @@ func (e explained) Unwrap() error { return e.error }
 
 // Is makes errors.Is(err, storage.ErrLogin) true where the user is not let in.
 func (e explained) Is(target error) bool {
-	return target == storage.ErrLogin && strings.HasSuffix(e.advice, adviceUser)
+	return target == storage.ErrLogin && loginFailed(e.error)
 }
+
+// loginFailed reports whether the database rejected the user or the password.
+func loginFailed(err error) bool {
+	var my *mysql.MySQLError
+	var pg *pgconn.PgError
+	return errors.As(err, &my) && (my.Number == 1045 || my.Number == 1698) ||
+		errors.As(err, &pg) && (pg.Code == "28P01" || pg.Code == noHBAEntry)
+}
+
+// noHBAEntry is PostgreSQL's code when no entry of pg_hba.conf matches; an entry may be for TLS only.
+const noHBAEntry = "28000"
 
 func (e explained) Error() string {
 	return strings.Join(strings.Fields(e.error.Error()), " ") + ": " + e.advice
@@ -68,6 +79,10 @@ func (d *dialect) advice(err error) string {
 		secure.Authorities = "sslrootcert in store.db.url"
 	}
 	switch {
+	case errors.As(err, &pg) && pg.Code == noHBAEntry:
+		return "see pg_hba.conf; " + adviceUser
+	case loginFailed(err):
+		return adviceUser
 	case errors.As(err, &my):
 		return adviceMySQL(my.Number, d)
 	case errors.As(err, &pg):
@@ -86,8 +101,6 @@ func (d *dialect) advice(err error) string {
 
 func adviceMySQL(number uint16, d *dialect) string {
 	switch number {
-	case 1045, 1698:
-		return adviceUser
 	case 3159:
 		return adviceTLS
 	case 1049:
@@ -106,10 +119,6 @@ func adviceMySQL(number uint16, d *dialect) string {
 
 func advicePostgreSQL(code string, d *dialect) string {
 	switch code {
-	case "28P01":
-		return adviceUser
-	case "28000": // no entry in pg_hba.conf, which may be for TLS only
-		return "see pg_hba.conf; " + adviceUser
 	case "3D000":
 		return adviceDatabase
 	case "3F000":
