@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -51,7 +52,7 @@ func (t *tries) wait(free int) time.Duration {
 	if t == nil || t.failures < free {
 		return 0
 	}
-	return min(time.Second<<min(t.failures-free, 20), longestWait)
+	return backoff.Delay(t.failures-free, time.Second, longestWait)
 }
 
 // networkOf is the network that one person can have at least.

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -41,14 +42,14 @@ type link struct {
 func (l *link) run(ctx context.Context) {
 	logger := l.mesh.cfg.Logger.With("node", l.address)
 	told := false // that the node cannot be reached
-	for pause := retryMin; ; pause = min(2*pause, l.mesh.cfg.RetryMax) {
+	for attempt := 0; ; attempt++ {
 		up := time.Time{}
 		err := l.serve(ctx, func() {
 			up, told = time.Now(), false
 			logger.Info("linked to another coordinator")
 		})
 		if !up.IsZero() && time.Since(up) > l.mesh.cfg.RetryMax {
-			pause = retryMin
+			attempt = 0
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -60,6 +61,7 @@ func (l *link) run(ctx context.Context) {
 			logger.Warn("cannot link to another coordinator, whose clients get no orders from this one meanwhile; trying again", "reason", err)
 			told = true
 		}
+		pause := backoff.Delay(attempt, retryMin, l.mesh.cfg.RetryMax)
 		timer := time.NewTimer(pause/2 + rand.N(pause/2+1))
 		select {
 		case <-ctx.Done():

@@ -1,14 +1,18 @@
 package coordinator
 
-import "time"
+import (
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
+)
 
 // Alarm paces the lines of the log about something that lasts: one at once, the next at
 // growing intervals. What comes and goes is told no oftener.
 type Alarm struct {
 	// on: the log says that it lasts.
-	on    bool
-	next  time.Time
-	pause time.Duration
+	on     bool
+	next   time.Time
+	logged int
 }
 
 const (
@@ -22,8 +26,8 @@ func (a *Alarm) Ring(now time.Time) bool {
 		return false
 	}
 	a.on = true
-	a.pause = min(max(2*a.pause, firstPause), lastPause)
-	a.next = now.Add(a.pause)
+	a.next = now.Add(backoff.Delay(a.logged, firstPause, lastPause))
+	a.logged++
 	return true
 }
 

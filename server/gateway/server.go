@@ -14,6 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/build"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
@@ -222,7 +223,7 @@ func (s *Server) Serve(l net.Listener) error {
 // accept runs the accept loop until Stop.
 func (s *Server) accept(l net.Listener) error {
 	const retryMax = time.Second
-	retry := 5 * time.Millisecond
+	failures := 0
 	for {
 		nc, err := l.Accept()
 		select {
@@ -238,15 +239,16 @@ func (s *Server) accept(l net.Listener) error {
 				return fmt.Errorf("accept connections: %w", err)
 			}
 			// Such as too many open files: it passes when connections end.
+			retry := backoff.Delay(failures, 5*time.Millisecond, retryMax)
 			s.cfg.Logger.Error("cannot accept a connection", "error", err, "retry_in", retry)
 			select {
 			case <-time.After(retry):
 			case <-s.stop:
 			}
-			retry = min(2*retry, retryMax)
+			failures++
 			continue
 		}
-		retry = 5 * time.Millisecond
+		failures = 0
 		s.admit(nc)
 	}
 }

@@ -1,6 +1,9 @@
 package txn
 
 import (
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -217,9 +220,6 @@ func (st *step) order(rollback bool) {
 
 // backoff is the wait before the next round when attempts have failed.
 func (m Machine) backoff(attempts int32) int64 {
-	wait := m.RetryMillis
-	for i := int32(1); i < attempts && wait < m.RetryMaxMillis; i++ {
-		wait *= 2
-	}
-	return min(wait, m.RetryMaxMillis)
+	first, limit := time.Duration(m.RetryMillis)*time.Millisecond, time.Duration(m.RetryMaxMillis)*time.Millisecond
+	return backoff.Delay(int(attempts)-1, first, limit).Milliseconds()
 }

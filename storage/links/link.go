@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
@@ -71,7 +72,7 @@ func (k *link) put(m quorum.Message) bool {
 // run connects again and again.
 func (k *link) run(ctx context.Context) {
 	answered, told, place := time.Now(), false, 0
-	for wait := pause; ctx.Err() == nil; wait = min(2*wait, maxPause) {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
 		k.seek(place)
 		mine := k.of.hello(k.peer.Name)
 		nc, theirs, err := k.of.call(ctx, k.peer.Member, &mine)
@@ -84,7 +85,7 @@ func (k *link) run(ctx context.Context) {
 			k.stand(&theirs, errEnded)
 			k.of.drop(nc)
 			k.of.node.Unreachable(theirs.ID)
-			answered, told, wait = time.Now(), false, pause
+			answered, told, attempt = time.Now(), false, 0
 		} else if theirs.Name != k.peer.Name { // else the node is there, and refuses
 			place++
 		}
@@ -97,7 +98,7 @@ func (k *link) run(ctx context.Context) {
 			k.of.logger.Warn(what, "node", k.peer.Name, "address", k.peer.Address, "reason", err)
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(backoff.Delay(attempt, pause, maxPause)):
 		case <-k.again:
 		case <-ctx.Done():
 		}

@@ -11,6 +11,7 @@ import (
 
 	goredis "github.com/redis/go-redis/v9"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
 )
@@ -52,7 +53,6 @@ var limits = shared.Limits[*request]{
 
 // writeAll sends the requests until each is answered.
 func (s *Store) writeAll(requests []*request) {
-	wait := time.Millisecond
 	for tries := 1; ; tries++ {
 		client := s.server.client.Load()
 		again, why := s.send(client, requests, tries)
@@ -69,8 +69,7 @@ func (s *Store) writeAll(requests []*request) {
 		cancel()
 		requests = again
 		if tries > 1 {
-			s.pause(wait)
-			wait = min(2*wait, 200*time.Millisecond)
+			s.pause(backoff.Delay(tries-2, time.Millisecond, 200*time.Millisecond))
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/links"
 	"github.com/qiao-tx/qiao/storage/shared"
@@ -101,7 +102,7 @@ func (s *Store) returnTo(m Member) error {
 func (s *Store) meetItself() {
 	const patience, longestPause = 10 * time.Second, 5 * time.Second
 	self, began, told := s.config.Cluster.self(), time.Now(), false
-	for pause := 50 * time.Millisecond; s.pause(pause); pause = min(2*pause, longestPause) {
+	for attempt := 0; s.pause(backoff.Delay(attempt, 50*time.Millisecond, longestPause)); attempt++ {
 		theirs, err := s.links.Ask(context.Background(), self, s.config.Cluster.Duty)
 		switch {
 		case s.links.Itself(&theirs):

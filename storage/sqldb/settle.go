@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
 // prepareMark writes the row of qiao_ids by which this writer recognises its latest
@@ -41,12 +43,12 @@ var errMarkedByAnother = errors.New("another node has got this one's worker id m
 // than its lease, another one may have its worker id, and have written another number there.
 func (w *writer) settle() (committed bool, err error) {
 	deadline := time.Now().Add(w.s.timeout)
-	for wait := time.Millisecond; ; wait = min(2*wait, 200*time.Millisecond) {
+	for attempt := 0; ; attempt++ {
 		if committed, err = w.lookForMark(deadline); err == nil || errors.Is(err, errMarkedByAnother) || time.Now().After(deadline) {
 			return committed, err
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(backoff.Delay(attempt, time.Millisecond, 200*time.Millisecond)):
 		case <-w.s.ending:
 			return false, err
 		}

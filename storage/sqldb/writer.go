@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
 )
@@ -94,7 +95,7 @@ var errRefused error = storage.Lasting("the database refused it")
 // result of each, or the error of all.
 func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) {
 	s := w.s
-	wait, started := time.Millisecond, time.Now()
+	started := time.Now()
 	for attempt := 1; ; attempt++ {
 		g := newGroup(batches)
 		g.doubts = attempt > 1
@@ -109,11 +110,10 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 			return nil, err
 		}
 		select {
-		case <-time.After(wait):
+		case <-time.After(backoff.Delay(attempt-1, time.Millisecond, 50*time.Millisecond)):
 		case <-s.ending:
 			return nil, storage.ErrClosed
 		}
-		wait = min(2*wait, 50*time.Millisecond)
 	}
 }
 
