@@ -1,8 +1,5 @@
-// Package storage says what a coordinator remembers and how that changes.
+// Package storage defines a coordinator's durable state, and the interface of its stores.
 //
-// Job: the values Global, Branch and Lock; Batch, the one unit of change;
-// State.Apply, the one place where a transaction's state changes; the Store
-// interface with its errors.
-// Owner: server/txn computes Batches, a Store makes them durable.
-// It must not know: why a state changes, who asked, or how a store keeps it.
+// A [Batch] is the unit of change, and [State.Apply] the only place where a transaction's state changes. server/txn
+// computes Batches; a [Store] makes them durable.
 package storage

@@ -1,8 +1,7 @@
 // Command qiao is the transaction coordinator and the tools around it.
 //
-// Job: turn a command line into calls of the rooms that do the work.
-// Owner: the operator's shell; each subcommand has a file of its own here.
-// It must not know: how transactions work; it only wires.
+// It parses flags and prints, with a file for each subcommand. The work is done by other packages; those that only this
+// program uses are below cmd/qiao/internal.
 package main
 
 import (

@@ -1,9 +1,5 @@
-// Package codec is what the codecs of message bodies have in common.
-//
-// Job: the error that every codec reports, and which of Java's two package names
-// a peer uses.
-// Owner: protocol/native, protocol/pb, protocol/hessian; protocol/rpc reads it.
-// It must not know: any codec's format, frames, or connections.
+// Package codec has what all codecs of message bodies share: their error type, and which of Seata's two Java package
+// names a peer uses.
 package codec
 
 import (

@@ -1,9 +1,5 @@
-// Package codectest holds codecs against what Java Seata sent, and against damage.
-//
-// Job: captured bodies with what Java read in them, messages of every kind,
-// random ones, and damaged bytes.
-// Owner: tests of codecs.
-// It must not know: any codec.
+// Package codectest helps to test a codec. It has bodies captured from Java Seata with the values that Java read from
+// them, messages of every type, random messages and damaged bytes.
 package codectest
 
 import (

@@ -1,11 +1,7 @@
 // Package frame is the envelope of every message on a Seata TCP connection.
 //
-// Job: a header, a head map and an opaque body to bytes and back, in the
-// versions 0, 1 and 2; refuse foreign or damaged bytes before anything is
-// allocated for them.
-// Owner: protocol/rpc reads and writes frames; tools take captured ones apart.
-// It must not know: what a body means, how it is compressed, or where bytes
-// come from.
+// It encodes and decodes a header, a head map and an opaque body, in versions 0, 1 and 2. Foreign or damaged bytes are
+// rejected before anything is allocated for them.
 //
 // All numbers are big endian. Versions 1 and 2:
 //

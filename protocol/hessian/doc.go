@@ -1,9 +1,7 @@
 // Package hessian is Seata's hessian serializer, codec 22 on the wire.
 //
-// Job: every message of package protocol to a frame body and back, in the part
-// of Hessian 2 that Java's HessianSerializer uses for them.
-// Owner: protocol/rpc picks it by a frame's codec.
-// It must not know: frames, compression, connections, or what a message does.
+// It encodes and decodes every message of package protocol in the subset of Hessian 2 that Java's HessianSerializer
+// uses for them.
 //
 // Hessian lets a body name any class and nest at will. Here a class is one of
 // the protocol's own, under one of Java's two package names, or the body is

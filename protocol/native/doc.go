@@ -1,9 +1,6 @@
 // Package native is Seata's own serializer, codec 1 on the wire.
 //
-// Job: every message of package protocol to a frame body and back, in the
-// layout of frame versions 0 and 1.
-// Owner: protocol/rpc picks it by a frame's codec.
-// It must not know: frames, compression, connections, or what a message does.
+// It encodes and decodes every message of package protocol in the layout of frame versions 0 and 1.
 //
 // A body is the 2-byte type code and then the fields, whose order is written
 // once, in layout.go, for both directions. All numbers are big endian. A text

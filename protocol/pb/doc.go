@@ -1,9 +1,6 @@
 // Package pb is Seata's protobuf serializer, codec 2 on the wire.
 //
-// Job: every message of package protocol to a frame body and back, as
-// ProtobufSerializer does.
-// Owner: protocol/rpc picks it by a frame's codec.
-// It must not know: frames, compression, connections, or what a message does.
+// It encodes and decodes the messages of package protocol as Java's ProtobufSerializer does.
 //
 // A body is a 4-byte length, the full name of a protobuf message, and that
 // message. seata.proto documents the messages; layout.go writes them down once,

@@ -1,9 +1,7 @@
 // Package rpc is one connection that speaks Seata's protocol, on either side.
 //
-// Job: send requests and match their answers, hand incoming requests to a
-// handler, coalesce writes, keep the connection alive, notice when it is dead.
-// Owner: client opens Conns, server/gateway accepts them.
-// It must not know: who is registered, what a request does, how to reconnect.
+// A [Conn] matches responses to requests, passes incoming requests to a handler, coalesces writes, and detects a dead
+// peer. Registration and reconnection are up to its users, client and server/gateway.
 //
 // A Conn has three goroutines. The reader decodes frames, resolves answers and
 // calls the handler. The writer sends whatever has been queued since its last

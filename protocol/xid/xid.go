@@ -1,10 +1,11 @@
-// Package xid is the identity of a global transaction, and the ways it travels
-// inside a process and between processes.
+// Package xid carries the id of a global transaction, its XID, in a context.
 //
-// Job: build and parse XIDs, carry one and its branch type in a context, name the
-// header and attachment keys.
-// Owner: whoever begins or joins a global transaction.
-// It must not know: messages, connections, what a transaction does.
+// [FromContext] returns the XID, or "" outside a global transaction. [NewContext] joins a transaction whose XID came
+// from elsewhere; with an empty XID it leaves the current one. [Key] names the header in which an XID travels between
+// services.
+//
+// To propagate a transaction over HTTP or RPC, prefer the filters below package client, or client/carry: they also pass
+// on the branch type. NewContext does not check that the transaction exists.
 package xid
 
 import (

@@ -1,8 +1,5 @@
-// Package accounts knows the people who use the server's HTTP API and console.
+// Package accounts authenticates the users of the HTTP API and the console.
 //
-// Job: accounts with roles and passwords, sessions, and access tokens, the same on all servers that share a
-// store; says who makes a request.
-// Owner: server/daemon makes it, server/api asks it.
-// It must not know: HTTP, which paths there are and what they need, or the credentials of programs that take part
-// in transactions.
+// It keeps accounts with roles and passwords, sessions and access tokens in the store, so all servers that share a
+// store agree on them. server/api decides what a role may do; server/credentials authenticates applications.
 package accounts

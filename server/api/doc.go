@@ -1,6 +1,4 @@
-// Package api answers the questions of operators over HTTP, and takes their actions.
+// Package api serves the operators' HTTP API under /api/v2, and the API of Seata's console.
 //
-// Job: the HTTP API under /api/v2, and that of Seata's console: who may ask what, checked input, bounded answers.
-// Owner: server/daemon makes the handler, server/gateway serves it on the server's one port.
-// It must not know: how a transaction is decided, or how a store keeps it.
+// It authorizes each request, validates its input and bounds the size of the response. routes.go lists the paths.
 package api

@@ -1,8 +1,5 @@
-// Package audit keeps what people did to a coordinator, as notes of its store.
-//
-// Job: the notes of records, their order, and their end.
-// Owner: server/coordinator records actions on transactions, server/accounts changes of accounts.
-// It must not know: who may do what, or how a store keeps notes.
+// Package audit keeps the audit log, as notes in the store: operators' actions on transactions, and changes of
+// accounts. It defines the records' keys, their order and their expiry.
 package audit
 
 import (

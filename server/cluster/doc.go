@@ -1,13 +1,8 @@
 // Package cluster joins coordinators that share a store.
 //
-// Job: a link from this node to each other one, over which it speaks for the
-// clients connected to it: it announces their resource managers, hands these the
-// orders that the other node gives, and forwards requests. The other end of the
-// links that come from other nodes.
-// Owner: server/daemon runs the Mesh; server/gateway hands it the
-// connections of other nodes.
-// It must not know: what a transaction is decided to be, which node leads, who is
-// in the list of nodes and why.
+// A [Mesh] keeps a link to each other node, and accepts theirs. Over a link a node acts for its own clients: it
+// announces their resource managers, relays phase-two requests to them, and forwards their requests. Membership and
+// leadership are decided elsewhere.
 //
 // A link is an ordinary connection of Seata's protocol to the other node's port,
 // and the node at its near end is a client there that speaks for its own clients.

@@ -1,7 +1,5 @@
-// Package config is how a server is set up.
+// Package config loads and validates a server's settings.
 //
-// Job: one commented struct, filled from defaults, a YAML file, the environment
-// and flags, in this order of growing strength, and validated as a whole.
-// Owner: cmd/qiao loads it, server/daemon runs a server by it.
-// It must not know: what any setting does once the server runs.
+// [Config] is filled from defaults, a YAML file, the environment and flags; a later source overrides an earlier one.
+// setting.go lists the settings.
 package config

@@ -1,10 +1,8 @@
-// Package coordinator turns requests into durable decisions: it loads, steps,
-// applies, and only then lets the effects out.
+// Package coordinator turns requests into durable decisions: it loads a transaction, steps the state machine of
+// server/txn, stores the Batch, and only then sends the effects.
 //
-// Job: lanes that fold the events waiting for one transaction into one Batch,
-// the rounds of phase two with a bounded queue for each resource manager, the
-// one due-loop for everything that time brings, the requests that wait for row locks. It owns the clock and the ids.
-// Owner: server/gateway calls Handle; server/sim drives it in a seeded world.
-// It must not know: how a message reached it or how an order reaches a
-// resource manager, how a store keeps a Batch, why a transition is right.
+// A lane is one transaction's event queue, whose waiting events share a Batch. Phase-two requests go out in rounds,
+// through a bounded queue for each resource manager. One scheduler, the due-loop, handles time-outs and retries. The
+// package also queues requests for row locks, and owns the clock and the ids. It has no network code, so server/sim can
+// drive it as server/gateway does.
 package coordinator

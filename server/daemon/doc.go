@@ -1,10 +1,5 @@
-// Package daemon runs a whole coordinator: from its configuration to the end of what is
-// under way when it stops.
+// Package daemon runs a complete coordinator.
 //
-// Job: start the parts of a server in order, on one port, and end them in the reverse
-// order.
-// Owner: qiao server, and programs that need the coordinator without every store and
-// registry.
-// It must not know: how transactions are decided, or which stores and registries there
-// are.
+// [Run] starts the parts of a server on one port, and stops them in reverse order. Stores and registries come in
+// through [Parts], so a program links only those that it needs.
 package daemon

@@ -1,8 +1,7 @@
 // Package deadlock finds global transactions that wait for each other's rows.
 //
-// Job: the graph of who waits for whom, and the cycle that a new wait closes.
-// Owner: server/coordinator adds a wait for each request that met a lock.
-// It must not know: the store, requests, or what the caller does about a cycle.
+// It keeps the wait-for graph, and reports the cycle that a new wait closes. server/coordinator adds a wait for each
+// lock conflict, and decides what to do about a cycle.
 package deadlock
 
 import (

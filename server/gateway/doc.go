@@ -1,9 +1,6 @@
 // Package gateway is the server's one port.
 //
-// Job: accept connections, tell Seata's protocol, gRPC and HTTP apart by their
-// first bytes, register channels, turn each message into a call of the
-// coordinator and its answer into the form that the client's version expects;
-// bound what is under way; serve health and metrics.
-// Owner: server/daemon.
-// It must not know: what a transaction is decided to be, how frames are coded.
+// It recognizes Seata's protocol, gRPC and HTTP by a connection's first bytes, registers clients, passes each request
+// to the coordinator, and adapts the response to the client's version. It also does admission control, and serves
+// health checks and metrics.
 package gateway

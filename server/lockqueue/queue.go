@@ -1,8 +1,7 @@
 // Package lockqueue decides in which order requests that wait for row locks are served.
 //
-// Job: which waiting request to try next when locks are released or a request leaves.
-// Owner: server/coordinator keeps a Waiter for each request, and tries it when it is told.
-// It must not know: the store, which alone says whether a row is free, and how to answer.
+// It chooses the request to try next when locks are released or a request leaves. server/coordinator then tries it:
+// only the store knows whether a row is free.
 //
 // Requests for a row are tried in the order of their arrival. One that needs several rows
 // keeps its place for all of them, so that later ones for single rows do not starve it.

@@ -1,9 +1,5 @@
-// Package peers knows who is connected.
+// Package peers is the registry of connected transaction and resource managers, at this node and at others.
 //
-// Job: the registered channels of transaction and resource managers, here and at
-// other nodes, which resources each serves, and which of them gets an order of
-// phase two, in Seata's order of fallback; what changes of those here.
-// Owner: server/gateway registers channels, server/cluster those at other nodes;
-// server/coordinator sends orders.
-// It must not know: what a transaction is decided to be, how bytes travel.
+// It knows which resources each channel serves, chooses the channel for a phase-two request by Seata's fallback rules,
+// and notifies watchers when local channels change.
 package peers

@@ -1,6 +1,3 @@
-// Package signon lets people log in with OpenID Connect.
-//
-// Job: sends a browser to the provider, checks what it comes back with, and tells the person's name and role.
-// Owner: server/daemon makes it, server/api asks it.
-// It must not know: accounts, sessions, or what a role may do.
+// Package signon logs users in with OpenID Connect. It redirects the browser to the provider, verifies the callback,
+// and returns the user's name and role. Sessions are in server/accounts.
 package signon

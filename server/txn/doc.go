@@ -1,10 +1,6 @@
-// Package txn is the transaction machine: what a coordinator decides.
+// Package txn is the state machine of a global transaction.
 //
-// Job: Step takes the state of one global transaction and an event, and
-// returns the durable Batch that is the transition, with the Effects that may
-// leave once the Batch is stored. The transitions are the rows of one table
-// (table.go), from which docs/states.md is printed.
-// Owner: server/coordinator, and nobody else, calls it.
-// It must not know: stores, clocks, identifiers, connections. The time and new
-// ids arrive with the event.
+// Step takes a state and an event. It returns the transition as a Batch, and the Effects that may be sent once that
+// Batch is durable. All transitions are rows of the table in table.go, from which docs/states.md is generated. The
+// package is pure: the time and new ids arrive with the event.
 package txn

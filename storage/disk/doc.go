@@ -1,7 +1,3 @@
-// Package disk has what the stores on a local disk want of the operating system.
-//
-// Job: make data and names durable, cheaply where that is possible; write beside a log without keeping it waiting; lock
-// files; tell the free space.
-// Owner: storage/journal and storage/replica.
-// It must not know: what is in the files.
+// Package disk has the file operations of the embedded store that depend on the operating system: syncing data and
+// directories, background I/O that does not delay the log, file locks, and free space.
 package disk

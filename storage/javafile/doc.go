@@ -1,9 +1,7 @@
 // Package javafile reads the file store of a Java coordinator (store.mode=file).
 //
-// Job: its records, from bytes of which nothing is taken for granted; what is live
-// after all of them, as transactions of ours, ready for our machine to go on with.
-// Owner: qiao store import.
-// It must not know: where the transactions go.
+// It treats the bytes as untrusted, replays the records, and returns the live transactions in Qiao's form, for qiao
+// store import.
 //
 // The form is that of Seata 1.5 to 2.x: FileTransactionStoreManager,
 // TransactionWriteStore, GlobalSession.encode, BranchSession.encode; what is left

@@ -1,7 +1,5 @@
-// Package journal keeps on one disk what a node of a replicated log must remember, in one stream of sealed
-// records, so that each round of the consensus takes one write and one sync.
+// Package journal is the write-ahead log of one Raft node.
 //
-// Job: append entries, the term and the vote durably; tell damage from an interrupted write.
-// Owner: storage/quorum, which has one journal for each node.
-// It must not know: the network, other nodes, and what entries contain.
+// Entries, term and vote share one stream of records with chained checksums, so a round of consensus takes one write
+// and one sync. On opening it distinguishes damage from a torn write.
 package journal

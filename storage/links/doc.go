@@ -1,6 +1,3 @@
-// Package links carries the messages and snapshots of a cluster's nodes over connections, one for each direction.
-//
-// Job: know which nodes answer, and as whom; lose messages rather than keep anybody waiting.
-// Owner: storage/replica.
-// It must not know: what the messages decide, and what a snapshot contains.
+// Package links is the Raft transport: it carries messages and snapshots between nodes, with a connection for each
+// direction. It tracks which nodes are reachable, and their identities. It drops messages rather than block a sender.
 package links

@@ -1,9 +1,5 @@
-// Package move copies all that one store holds into another, and proves it.
+// Package move copies the content of one store to another, and verifies the copy.
 //
-// Job: transactions as they are, with branches, locks, revisions and times; the
-// outcomes that finished ones still answer with; the mapping of groups; the latest
-// id. A copy that stopped on the way is known as such and can go on; one that is
-// done has been compared.
-// Owner: qiao store copy and qiao store import.
-// It must not know: which stores they are, nor what the transactions mean.
+// It copies transactions with their branches, locks, revisions and times, the outcomes of finished ones, the mapping of
+// groups and the latest id. An interrupted copy is marked as unfinished, and can be resumed.
 package move

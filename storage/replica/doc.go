@@ -1,7 +1,5 @@
-// Package replica is a store of transactions on a log of its own, on one node or replicated to several: it drives a
-// quorum.Node, keeps the state in memory, and answers from there as long as its lease holds.
+// Package replica is the embedded store: a Raft log on one node or several, with the state in memory.
 //
-// Job: make entries of Batches, apply them, and answer those who wait.
-// Owner: whoever opens the store.
-// It must not know: how nodes agree, and how bytes get on the disk.
+// It drives a quorum.Node, proposes Batches as log entries, applies committed entries, and serves reads from memory
+// while its lease holds. See DESIGN.md.
 package replica

@@ -1,11 +1,8 @@
 // Package sqldb keeps transactions in MySQL, MariaDB or PostgreSQL, on Seata's
 // own tables.
 //
-// Job: a storage.Store that several coordinators can share, and that a Java
-// coordinator can read. One Batch is part of exactly one SQL transaction; all the
-// Batches that wait at a moment share one.
-// Owner: cmd/qiao opens it, server/coordinator uses it.
-// It must not know: what a Batch is for, or who is connected.
+// Several coordinators can share the store, and a Java coordinator can read it. Each Batch is part of exactly one SQL
+// transaction, which all waiting Batches share (group commit).
 //
 // A Batch is decided here against what the database says under the lock of the
 // transaction's row in global_table: group.go is the decision, without I/O;

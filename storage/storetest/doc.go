@@ -1,8 +1,4 @@
-// Package storetest says what a storage.Store must do: a back end is whatever
-// passes it.
+// Package storetest is the conformance suite of storage.Store. Each store's tests call [Run].
 //
-// Job: one conformance suite, with reopening where the store is durable, and
-// histories under concurrency checked against the acknowledged batches.
-// Owner: each store's own test calls Run.
-// It must not know: how a store works.
+// It reopens durable stores, and checks concurrent histories against the acknowledged Batches.
 package storetest

@@ -1,10 +1,7 @@
 // Package grpc carries Seata's frames over gRPC.
 //
-// Job: serve SeataService.sendRequest on a connection of HTTP/2 without TLS and
-// give each of its streams out as a net.Conn of frames of version 1, which
-// package rpc works on as on any other; answer every other call with a status.
-// Owner: server/gateway makes a Carrier of each such connection and closes it.
-// It must not know: what a frame's body means, who is registered.
+// A [Carrier] serves SeataService.sendRequest on one HTTP/2 connection. It presents each stream as a net.Conn of
+// version 1 frames, which package rpc uses like any other. Every other call gets an error status.
 //
 // A message of the stream is a GrpcMessageProto, the frame's fields under other
 // names:

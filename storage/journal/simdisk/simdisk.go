@@ -1,9 +1,5 @@
-// Package simdisk is a disk in memory that forgets in a crash what was not synced, sector by sector, and that
-// fails when told to.
-//
-// Job: be a worse disk than any real one, repeatably.
-// Owner: the tests of storage/journal and the simulated cluster.
-// It must not know: what is written to it.
+// Package simdisk is a deterministic in-memory disk for tests and the simulator. A crash loses unsynced data sector by
+// sector, and faults can be injected.
 package simdisk
 
 import (
