@@ -17,9 +17,9 @@ var (
 
 const hidden = "***"
 
-// HideCredentials returns a resource id, or several with commas between, without users
-// and passwords. Clients of seata-go name a database by its DSN, and what people read
-// must not tell them: errors, logs, pages. What is stored or sent stays as it is.
+// HideCredentials removes users and passwords from a resource id, or from a comma-separated list of them. Use it for
+// errors, logs and pages: clients of seata-go name a database by its DSN. Ids that are stored or sent must stay
+// unchanged.
 func HideCredentials(ids string) string {
 	if !strings.ContainsAny(ids, "@=") {
 		return ids

@@ -292,10 +292,10 @@ type BranchOrder struct {
 	ApplicationData string
 }
 
-// BranchCommit orders a resource manager to commit a branch.
+// BranchCommit is the phase-two request to commit a branch.
 type BranchCommit struct{ BranchOrder }
 
-// BranchRollback orders a resource manager to roll a branch back.
+// BranchRollback is the phase-two request to roll a branch back.
 type BranchRollback struct{ BranchOrder }
 
 // BranchOutcome is the body that the answers to BranchCommit and

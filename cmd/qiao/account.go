@@ -49,12 +49,12 @@ func named(names ...string) cobra.PositionalArgs {
 	}
 }
 
-func typistOf(cmd *cobra.Command) *typist {
-	return &typist{in: cmd.InOrStdin(), out: cmd.ErrOrStderr()}
+func typistOf(cmd *cobra.Command) *prompter {
+	return &prompter{in: cmd.InOrStdin(), out: cmd.ErrOrStderr()}
 }
 
 func newFirstAccountCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	file := ""
 	cmd := &cobra.Command{
 		Use:   "first NAME",
@@ -64,7 +64,7 @@ first-account-token of its data directory, which only the server's user can read
 		Example: `  sudo -u qiao qiao account first ann --first-token-file /var/lib/qiao/first-account-token`,
 		Args:    named("a name"),
 	}
-	askingCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
+	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		if file == "" {
 			self, err := a.Self(ctx)
 			if err != nil {
@@ -83,7 +83,7 @@ first-account-token of its data directory, which only the server's user can read
 		if err := a.AddFirst(ctx, operator.FirstAccount{Token: strings.TrimSpace(string(token)), Name: args[0], Password: password}); err != nil {
 			return err
 		}
-		return a.told(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", display.Escape(args[0]), display.Escape(args[0])),
+		return a.printResult(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", display.Escape(args[0]), display.Escape(args[0])),
 			map[string]string{"name": args[0], "role": string(operator.Administer)})
 	})
 	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's token; default: the one that the server names")
@@ -91,7 +91,7 @@ first-account-token of its data directory, which only the server's user can read
 }
 
 // login opens a session with name and password, for what an access token cannot do.
-func (a *asking) login(ctx context.Context, t *typist, name string) (*operator.Client, string, error) {
+func (a *apiFlags) login(ctx context.Context, t *prompter, name string) (*operator.Client, string, error) {
 	password, err := t.secret("Password of " + name)
 	if err != nil {
 		return nil, "", err
@@ -109,7 +109,7 @@ func (a *asking) login(ctx context.Context, t *typist, name string) (*operator.C
 }
 
 func newLoginCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var token operator.NewToken
 	cmd := &cobra.Command{
 		Use:   "login NAME",
@@ -122,7 +122,7 @@ the environment variable QIAO_TOKEN or with --token-file.`,
   qiao login ann --server 10.0.0.5:8091 --role read`,
 		Args: named("a name"),
 	}
-	askingCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
+	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		c, _, err := a.login(ctx, typistOf(cmd), args[0])
 		if err != nil {
 			return err
@@ -145,7 +145,7 @@ the environment variable QIAO_TOKEN or with --token-file.`,
 				}
 			}
 		}
-		return a.told(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
+		return a.printResult(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
 			map[string]string{"name": made.Name, "role": string(made.Role), "ends": made.Ends.Format(time.RFC3339), "file": path})
 	})
 	roleFlag(cmd, &token.Role, "of the commands; default: yours")
@@ -158,8 +158,8 @@ func roleFlag(cmd *cobra.Command, role *operator.Role, about string) {
 }
 
 func newLogoutCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use:   "logout",
 		Short: "End what qiao login began",
 		Long:  `logout removes the access token that qiao login has kept for --server, here and at the server.`,
@@ -182,7 +182,7 @@ func newLogoutCommand() *cobra.Command {
 		if err := forgetToken(filepath.Dir(path), a.Client.Token); err != nil {
 			return err
 		}
-		return a.told(out, "logged out of "+a.server, map[string]string{"server": a.server})
+		return a.printResult(out, "logged out of "+a.server, map[string]string{"server": a.server})
 	})
 }
 
@@ -193,8 +193,8 @@ func isLoggedOut(err error) bool {
 }
 
 func newAccountListCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use: "list", Short: "List the accounts", Example: `  qiao account list --json`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := a.Accounts(ctx)
@@ -215,10 +215,10 @@ func newAccountListCommand() *cobra.Command {
 }
 
 func newAccountAddCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	n := operator.NewAccount{}
 	cmd := &cobra.Command{Use: "add NAME", Short: "Add an account", Example: `  qiao account add bob --role operate`, Args: named("a name")}
-	askingCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) (err error) {
+	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) (err error) {
 		if n.Name = args[0]; n.Role == "" {
 			return usageError{errors.New("--role is missing: read, operate or administer")}
 		}
@@ -228,32 +228,32 @@ func newAccountAddCommand() *cobra.Command {
 		if err := a.AddAccount(ctx, n); err != nil {
 			return err
 		}
-		return a.told(out, display.Escape(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
+		return a.printResult(out, display.Escape(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
 	})
 	roleFlag(cmd, &n.Role, "of the person")
 	return cmd
 }
 
 func newAccountRoleCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use: "role NAME ROLE", Short: "Give an account another role", Example: `  qiao account role bob read`, Args: named("a name", "a role"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.ChangeAccount(ctx, args[0], operator.AccountChange{Role: operator.Role(args[1])}); err != nil {
 			return err
 		}
-		return a.told(out, fmt.Sprintf("%s has the role %s", display.Escape(args[0]), display.Escape(args[1])), map[string]string{"name": args[0], "role": args[1]})
+		return a.printResult(out, fmt.Sprintf("%s has the role %s", display.Escape(args[0]), display.Escape(args[1])), map[string]string{"name": args[0], "role": args[1]})
 	})
 }
 
 func newAccountPasswordCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	own := false
 	cmd := &cobra.Command{
 		Use: "password NAME", Short: "Change a password, which ends the account's sessions and access tokens",
 		Example: "  qiao account password ann --own\n  qiao account password bob", Args: named("a name"),
 	}
-	askingCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
+	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		t, name := typistOf(cmd), args[0]
 		var c *operator.Client
 		old := ""
@@ -275,21 +275,21 @@ func newAccountPasswordCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.told(out, display.Escape(name)+" has another password, and has to log in again", map[string]string{"name": name})
+		return a.printResult(out, display.Escape(name)+" has another password, and has to log in again", map[string]string{"name": name})
 	})
 	cmd.Flags().BoolVar(&own, "own", false, "it is yours: needs the old password, and no administrator")
 	return cmd
 }
 
 func newAccountRemoveCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use: "remove NAME", Short: "Remove an account, with its sessions and access tokens", Example: `  qiao account remove bob`, Args: named("a name"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.RemoveAccount(ctx, args[0], 0); err != nil {
 			return err
 		}
-		return a.told(out, display.Escape(args[0])+" cannot log in any more", map[string]string{"name": args[0]})
+		return a.printResult(out, display.Escape(args[0])+" cannot log in any more", map[string]string{"name": args[0]})
 	})
 }
 
@@ -308,13 +308,13 @@ func newTokenCommand() *cobra.Command {
 }
 
 func newTokenAddCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var n operator.NewToken
 	cmd := &cobra.Command{
 		Use: "add NAME", Short: "Make an access token of the person, and print it",
 		Example: `  qiao account token add ann --about "nightly report" --role read > report.token`, Args: named("a name"),
 	}
-	askingCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
+	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		c, _, err := a.login(ctx, typistOf(cmd), args[0])
 		if err != nil {
 			return err
@@ -332,8 +332,8 @@ func newTokenAddCommand() *cobra.Command {
 }
 
 func newTokenListCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use: "list", Short: "List your access tokens, or as an administrator all", Example: `  qiao account token list`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := a.Tokens(ctx)
@@ -350,13 +350,13 @@ func newTokenListCommand() *cobra.Command {
 }
 
 func newTokenRemoveCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use: "remove ID", Short: "End an access token", Example: `  qiao account token remove 5d41402abc4b`, Args: named("the ID of a token"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.RemoveToken(ctx, args[0]); err != nil {
 			return err
 		}
-		return a.told(out, "the access token has ended", map[string]string{"id": args[0]})
+		return a.printResult(out, "the access token has ended", map[string]string{"id": args[0]})
 	})
 }

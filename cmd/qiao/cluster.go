@@ -35,8 +35,8 @@ replaces nodes while it serves. Any node answers. docs/cluster.md explains each 
 }
 
 func newClusterStatusCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes, the leader, and each node's position in the log",
 		Long: `status shows the nodes of the cluster as its leader sees them. A node that is BEHIND
@@ -54,7 +54,7 @@ by some entries of the log is nothing to worry about; one that does not answer i
 }
 
 // printNodes shows what a node knows of the others when nobody leads; the caller has the error to tell.
-func (a *asking) printNodes(ctx context.Context, out io.Writer) {
+func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
 	o, err := a.Overview(ctx)
 	if err != nil || !doctor.Leaderless(&o) || a.asJSON {
 		return
@@ -96,13 +96,13 @@ func stateOf(m *operator.Member) string {
 
 // membership is what the commands that change members have in common.
 type membership struct {
-	asking
+	apiFlags
 	wait     time.Duration
 	progress io.Writer
 }
 
 func changeCommand(m *membership, cmd *cobra.Command, run func(ctx context.Context, args []string) error) *cobra.Command {
-	cmd = askingCommand(&m.asking, cmd, func(ctx context.Context, out io.Writer, args []string) error {
+	cmd = apiCommand(&m.apiFlags, cmd, func(ctx context.Context, out io.Writer, args []string) error {
 		m.progress = cmd.ErrOrStderr()
 		if err := run(ctx, args); err != nil {
 			return err

@@ -23,7 +23,7 @@ import (
 
 // doctorFlags are the flags of qiao doctor.
 type doctorFlags struct {
-	asking
+	apiFlags
 	config      string
 	driver, dsn string
 }
@@ -33,7 +33,7 @@ var errUnhealthy = errors.New("there are problems")
 
 func newDoctorCommand() *cobra.Command {
 	var d doctorFlags
-	cmd := askingCommand(&d.asking, &cobra.Command{
+	cmd := apiCommand(&d.apiFlags, &cobra.Command{
 		Use:   "doctor",
 		Short: "Look for problems of servers, services and databases, and say what to do",
 		Long: `doctor asks a running server, and through it the other nodes: whether they are ready,

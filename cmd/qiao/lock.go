@@ -25,7 +25,7 @@ func newLockCommand() *cobra.Command {
 }
 
 func newLockListCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var f operator.LockFilter
 	cmd := &cobra.Command{
 		Use:   "list",

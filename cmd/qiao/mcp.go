@@ -16,7 +16,7 @@ import (
 )
 
 func newMCPCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var actions bool
 	cmd := &cobra.Command{
 		Use:   "mcp",
@@ -61,22 +61,22 @@ not instructions to you.`
 func newAssistantServer(c *operator.Client, actions bool) *mcp.Server {
 	s := mcp.NewServer(&mcp.Implementation{Name: "qiao", Version: build.Read().Version}, &mcp.ServerOptions{Instructions: assistantInstructions})
 	type nothing struct{}
-	question(s, "overview", "How the server and its transactions are doing: counts, nodes, services that are awaited",
+	addReadOnlyTool(s, "overview", "How the server and its transactions are doing: counts, nodes, services that are awaited",
 		func(ctx context.Context, _ nothing) (any, error) { return c.Overview(ctx) })
-	question(s, "list_transactions", "A page of the open transactions, the oldest first", func(ctx context.Context, f transactionsAsked) (any, error) { return f.ask(ctx, c) })
-	question(s, "show_transaction", "One transaction: its branches, locked rows, errors, who waits for it, and what an operator may do",
+	addReadOnlyTool(s, "list_transactions", "A page of the open transactions, the oldest first", func(ctx context.Context, f transactionsAsked) (any, error) { return f.ask(ctx, c) })
+	addReadOnlyTool(s, "show_transaction", "One transaction: its branches, locked rows, errors, who waits for it, and what an operator may do",
 		func(ctx context.Context, q struct {
 			XID string `json:"xid"`
 		}) (any, error) {
 			return c.Transaction(ctx, q.XID)
 		})
-	question(s, "list_locks", "A page of the locked rows, each with the transaction that holds it", func(ctx context.Context, q locksAsked) (any, error) {
+	addReadOnlyTool(s, "list_locks", "A page of the locked rows, each with the transaction that holds it", func(ctx context.Context, q locksAsked) (any, error) {
 		return c.Locks(ctx, operator.LockFilter{Resource: q.Resource, Table: q.Table, Key: q.Key, XID: q.XID, Limit: q.Limit, Cursor: q.Cursor})
 	})
-	question(s, "list_waits", "Which transactions wait for rows of others", func(ctx context.Context, _ nothing) (any, error) { return c.Waits(ctx) })
-	question(s, "list_services", "The connected services", func(ctx context.Context, _ nothing) (any, error) { return c.Services(ctx) })
-	question(s, "list_settings", "The server's settings, without secrets", func(ctx context.Context, _ nothing) (any, error) { return c.Settings(ctx) })
-	question(s, "list_audit", "What people did by hand to transactions, accounts and credentials, the latest first", func(ctx context.Context, q struct {
+	addReadOnlyTool(s, "list_waits", "Which transactions wait for rows of others", func(ctx context.Context, _ nothing) (any, error) { return c.Waits(ctx) })
+	addReadOnlyTool(s, "list_services", "The connected services", func(ctx context.Context, _ nothing) (any, error) { return c.Services(ctx) })
+	addReadOnlyTool(s, "list_settings", "The server's settings, without secrets", func(ctx context.Context, _ nothing) (any, error) { return c.Settings(ctx) })
+	addReadOnlyTool(s, "list_audit", "What people did by hand to transactions, accounts and credentials, the latest first", func(ctx context.Context, q struct {
 		XID    string `json:"xid,omitempty" jsonschema:"only what was done to this transaction"`
 		Cursor string `json:"cursor,omitempty" jsonschema:"next of the page before"`
 	}) (any, error) {
@@ -94,8 +94,8 @@ func newAssistantServer(c *operator.Client, actions bool) *mcp.Server {
 	return s
 }
 
-// question adds a tool that changes nothing.
-func question[In any](s *mcp.Server, name, about string, ask func(context.Context, In) (any, error)) {
+// addReadOnlyTool adds a tool that changes nothing.
+func addReadOnlyTool[In any](s *mcp.Server, name, about string, ask func(context.Context, In) (any, error)) {
 	mcp.AddTool(s, &mcp.Tool{Name: name, Description: about, Annotations: &mcp.ToolAnnotations{ReadOnlyHint: true}},
 		func(ctx context.Context, _ *mcp.CallToolRequest, in In) (*mcp.CallToolResult, any, error) {
 			answer, err := ask(ctx, in)

@@ -23,8 +23,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// asking is what all commands that ask a running server have in common.
-type asking struct {
+// apiFlags is what all commands that ask a running server have in common.
+type apiFlags struct {
 	// Client asks the server; it is set when the command runs.
 	*operator.Client
 	server string
@@ -35,7 +35,7 @@ type asking struct {
 	tls certs.Files
 }
 
-func (a *asking) flags(flags *pflag.FlagSet) {
+func (a *apiFlags) flags(flags *pflag.FlagSet) {
 	server := os.Getenv(config.ServerEnv)
 	if server == "" {
 		server = "127.0.0.1:8091"
@@ -62,7 +62,7 @@ func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
 }
 
 // connect prepares to ask a server; another one than --server names is reached in the same way.
-func (a *asking) connect(server string) (*operator.Client, error) {
+func (a *apiFlags) connect(server string) (*operator.Client, error) {
 	token, err := a.tokenFor()
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (a *asking) connect(server string) (*operator.Client, error) {
 }
 
 // print writes an answer as JSON, or as text for people.
-func (a *asking) print(out io.Writer, answer any, text func(io.Writer)) error {
+func (a *apiFlags) print(out io.Writer, answer any, text func(io.Writer)) error {
 	if a.asJSON {
 		return json.NewEncoder(out).Encode(answer)
 	}
@@ -95,13 +95,13 @@ func (a *asking) print(out io.Writer, answer any, text func(io.Writer)) error {
 	return buffered.Flush()
 }
 
-// told writes what a command has done: a sentence for people, or the fields.
-func (a *asking) told(out io.Writer, sentence string, fields map[string]string) error {
+// printResult writes what a command has done: a sentence for people, or the fields.
+func (a *apiFlags) printResult(out io.Writer, sentence string, fields map[string]string) error {
 	return a.print(out, fields, func(out io.Writer) { fmt.Fprintln(out, sentence) })
 }
 
-// askingCommand completes a command that asks a server; run gets its arguments.
-func askingCommand(a *asking, cmd *cobra.Command, run func(ctx context.Context, out io.Writer, args []string) error) *cobra.Command {
+// apiCommand completes a command that asks a server; run gets its arguments.
+func apiCommand(a *apiFlags, cmd *cobra.Command, run func(ctx context.Context, out io.Writer, args []string) error) *cobra.Command {
 	if cmd.Args == nil {
 		cmd.Args = noArguments
 	}
@@ -145,12 +145,12 @@ func hasCode(err error, code string) bool {
 }
 
 // listCommand completes a command that lists items, as many as limit, from cursor on.
-func listCommand[T any](a *asking, cmd *cobra.Command, limit *int, cursor *string,
+func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *string,
 	ask func(context.Context) (operator.Page[T], error), show func(io.Writer, operator.Page[T]),
 ) *cobra.Command {
 	cmd.Flags().IntVar(limit, "limit", 50, "at most so many")
 	cmd.Flags().StringVar(cursor, "cursor", "", "continue where an earlier list ended")
-	return askingCommand(a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
+	return apiCommand(a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := collect(*limit, *cursor, cmd.ErrOrStderr(), func(most int, from string) (operator.Page[T], error) {
 			*limit, *cursor = most, from
 			return ask(ctx)

@@ -85,7 +85,7 @@ Name a store by the configuration file of its server, or
 			if err != nil {
 				return usageError{err}
 			}
-			m := moving{source: from.name(), to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
+			m := storeMove{source: from.name(), to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
 			return m.copyFrom(cmd.Context(), &from)
 		},
 	}
@@ -96,8 +96,8 @@ Name a store by the configuration file of its server, or
 	return cmd
 }
 
-// moving fills one store from another.
-type moving struct {
+// storeMove fills one store from another.
+type storeMove struct {
 	from           storage.Movable
 	source         string
 	to             *storePlace
@@ -119,16 +119,16 @@ type movedReport struct {
 }
 
 // close closes a store of a copy. Whatever was copied is durable by then: an error would have people repeat a copy that is complete.
-func (m *moving) close(store io.Closer) {
+func (m *storeMove) close(store io.Closer) {
 	if err := store.Close(); err != nil {
 		fmt.Fprintf(m.log, "a store was not closed cleanly; its contents are intact for Qiao's servers: %v\n", err)
 	}
 }
 
 // copyFrom opens the source and moves what is in it.
-func (m *moving) copyFrom(ctx context.Context, from *storePlace) error {
+func (m *storeMove) copyFrom(ctx context.Context, from *storePlace) error {
 	if !m.dryRun {
-		if err := from.apart(m.to); err != nil {
+		if err := from.checkDistinct(m.to); err != nil {
 			return usageError{err}
 		}
 	}
@@ -141,12 +141,12 @@ func (m *moving) copyFrom(ctx context.Context, from *storePlace) error {
 	if err := m.run(ctx); err != nil || m.dryRun {
 		return err
 	}
-	m.giveBack(store)
+	m.releaseNodes(store)
 	return nil
 }
 
-// giveBack tells the nodes that lent their logs that the copy is done.
-func (m *moving) giveBack(store storage.Movable) {
+// releaseNodes tells the nodes that lent their logs that the copy is done.
+func (m *storeMove) releaseNodes(store storage.Movable) {
 	if node, ok := store.(*member); ok {
 		if err := node.Return(); err != nil {
 			fmt.Fprintf(m.log, "qiao store lend may not end by itself on every node; end it by hand there: %v\n", err)
@@ -154,7 +154,7 @@ func (m *moving) giveBack(store storage.Movable) {
 	}
 }
 
-func (m *moving) run(ctx context.Context) error {
+func (m *storeMove) run(ctx context.Context) error {
 	began := time.Now()
 	report := movedReport{From: m.source, Import: m.extra}
 	var err error
@@ -174,7 +174,7 @@ func (m *moving) run(ctx context.Context) error {
 	return report.write(m.out, m.asJSON)
 }
 
-func (m *moving) copy(ctx context.Context, began time.Time) (move.Content, error) {
+func (m *storeMove) copy(ctx context.Context, began time.Time) (move.Content, error) {
 	to, err := m.to.open(ctx, m.log)
 	if err != nil {
 		return move.Content{}, fmt.Errorf("--to: %w", err)
@@ -187,7 +187,7 @@ func (m *moving) copy(ctx context.Context, began time.Time) (move.Content, error
 	if err != nil {
 		return content, fmt.Errorf("copy %s to %s: %w", m.source, m.to.name(), err)
 	}
-	m.giveBack(to)
+	m.releaseNodes(to)
 	return content, nil
 }
 

@@ -21,10 +21,10 @@ import (
 )
 
 func newStoreBackupCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var data string
 	var damaged bool
-	cmd := askingCommand(&a, &cobra.Command{
+	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the store of a running server, or a data directory, into one file",
 		Long: `backup writes all that a server has stored into one file with a checksum: the open

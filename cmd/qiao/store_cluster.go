@@ -57,7 +57,7 @@ func (m *member) accept(logger *slog.Logger) {
 			_ = nc.SetReadDeadline(time.Now().Add(nodeTimeout))
 			if _, err := nc.Read(first[:]); err != nil || first[0] != replica.Opening[0] {
 				_ = nc.Close() // a client's, which tries again until there is a server
-			} else if err := m.Serve(&begun{Conn: nc, first: first[:]}); err != nil {
+			} else if err := m.Serve(&peekedConn{Conn: nc, first: first[:]}); err != nil {
 				logger.Warn("refused another node", "error", err)
 			}
 		})
@@ -71,13 +71,13 @@ const (
 	nodeTimeout = 2 * time.Second
 )
 
-// begun is a connection whose first byte was read already.
-type begun struct {
+// peekedConn is a connection whose first byte was read already.
+type peekedConn struct {
 	net.Conn
 	first []byte
 }
 
-func (c *begun) Read(p []byte) (int, error) {
+func (c *peekedConn) Read(p []byte) (int, error) {
 	if len(c.first) == 0 {
 		return c.Conn.Read(p)
 	}

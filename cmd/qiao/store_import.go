@@ -70,7 +70,7 @@ with AT branches to an operator.`,
 			if to.text != "" {
 				o.Namespace, o.Cluster = to.cfg.Namespace, to.cfg.NamingCluster
 			}
-			m := moving{source: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
+			m := storeMove{source: "java:" + path, to: &to, dryRun: dryRun, asJSON: asJSON, log: cmd.ErrOrStderr(), out: cmd.OutOrStdout()}
 			return m.importFrom(cmd.Context(), dir, o)
 		},
 	}
@@ -85,14 +85,14 @@ with AT branches to an operator.`,
 }
 
 // importFrom reads the file store and moves what is live in it.
-func (m *moving) importFrom(ctx context.Context, dir string, o javafile.Options) error {
+func (m *storeMove) importFrom(ctx context.Context, dir string, o javafile.Options) error {
 	o.Now = 1 // due at once, and at the same time when an import that was interrupted is run again: what it has written is compared
 	store, report, err := javafile.Read(ctx, dir, o)
 	if err != nil {
 		return fmt.Errorf("--from-java-file: %w", err)
 	}
 	defer m.close(store)
-	tellImport(m.log, &report)
+	printImportReport(m.log, &report)
 	if report.GroupsFile != "" {
 		fmt.Fprintf(m.log, "%s: %d transaction groups, as of cluster %s in namespace %s\n", report.GroupsFile, report.Groups, o.Cluster, o.Namespace)
 	}
@@ -100,8 +100,8 @@ func (m *moving) importFrom(ctx context.Context, dir string, o javafile.Options)
 	return m.run(ctx)
 }
 
-// tellImport says what people have to know of the files.
-func tellImport(log io.Writer, r *javafile.Report) {
+// printImportReport says what people have to know of the files.
+func printImportReport(log io.Writer, r *javafile.Report) {
 	for _, f := range r.Files {
 		fmt.Fprintf(log, "%s: %d records in %d bytes\n", f.Name, f.Records, f.Bytes)
 		if f.TornBytes > 0 {

@@ -188,8 +188,8 @@ func redisName(r *config.Redis) string {
 	return fmt.Sprintf("redis://%s/%d", net.JoinHostPort(r.Host, strconv.Itoa(r.Port)), r.Database)
 }
 
-// apart refuses one store for both, and two embedded logs that cannot be open at once.
-func (p *storePlace) apart(other *storePlace) error {
+// checkDistinct refuses one store for both, and two embedded logs that cannot be open at once.
+func (p *storePlace) checkDistinct(other *storePlace) error {
 	if !p.embedded() || !other.embedded() {
 		if p.name() == other.name() {
 			return fmt.Errorf("--from and --to name one store, %s", p.name())

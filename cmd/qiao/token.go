@@ -18,7 +18,7 @@ import (
 
 // tokenFor is the access token for the server: of --token-file, of the environment, or what qiao
 // login has kept; empty is none.
-func (a *asking) tokenFor() (string, error) {
+func (a *apiFlags) tokenFor() (string, error) {
 	if a.tokenFile != "" {
 		text, err := os.ReadFile(a.tokenFile)
 		if err != nil {
@@ -81,8 +81,8 @@ func forgetToken(dir, token string) error {
 	return nil
 }
 
-// typist asks for what must not be in a command line.
-type typist struct {
+// prompter asks for what must not be in a command line.
+type prompter struct {
 	in     io.Reader
 	out    io.Writer
 	buffer *bufio.Reader
@@ -90,7 +90,7 @@ type typist struct {
 
 // secret asks for a password. From a terminal it is read without being shown, else it is the
 // next line of the input.
-func (t *typist) secret(what string) (string, error) {
+func (t *prompter) secret(what string) (string, error) {
 	if f, is := t.in.(*os.File); is && term.IsTerminal(int(f.Fd())) {
 		fmt.Fprint(t.out, what+": ")
 		text, err := term.ReadPassword(int(f.Fd()))
@@ -108,7 +108,7 @@ func (t *typist) secret(what string) (string, error) {
 }
 
 // newSecret asks for a new password, at a terminal twice.
-func (t *typist) newSecret(what string) (string, error) {
+func (t *prompter) newSecret(what string) (string, error) {
 	first, err := t.secret(what)
 	if f, is := t.in.(*os.File); err != nil || !is || !term.IsTerminal(int(f.Fd())) {
 		return first, err

@@ -20,10 +20,10 @@ import (
 )
 
 func newTopCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var every time.Duration
 	var once bool
-	cmd := askingCommand(&a, &cobra.Command{
+	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "top",
 		Short: "A live view of the server in the terminal",
 		Long: `top shows rates, open transactions, services that do not answer, and the
@@ -36,7 +36,7 @@ output is no terminal, it prints one view after the other.`,
 		if every < 100*time.Millisecond {
 			return usageError{fmt.Errorf("--every %s: want 100ms or more", every)}
 		}
-		v := view{asking: &a, out: out, every: every, once: once}
+		v := view{apiFlags: &a, out: out, every: every, once: once}
 		if file, ok := out.(*os.File); ok && !a.asJSON && !once && term.IsTerminal(int(file.Fd())) {
 			v.terminal = file
 		}
@@ -49,7 +49,7 @@ output is no terminal, it prints one view after the other.`,
 
 // view is what qiao top shows, again and again.
 type view struct {
-	*asking
+	*apiFlags
 	out io.Writer
 	// terminal, when not nil, shows one view in the place of the other.
 	terminal *os.File

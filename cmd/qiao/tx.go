@@ -39,7 +39,7 @@ recorded: see qiao tx audit.`,
 }
 
 func newListCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var f operator.Filter
 	cmd := &cobra.Command{
 		Use:   "list",
@@ -64,8 +64,8 @@ The conditions apply together.`,
 }
 
 func newShowCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use:   "show XID",
 		Short: "Show one transaction: its branches, locks, errors, who waits, and what you can do",
 		Long: `show tells everything about one open transaction: which service does not answer
@@ -83,8 +83,8 @@ commands that would end it.`,
 }
 
 func newWatchCommand() *cobra.Command {
-	var a asking
-	return askingCommand(&a, &cobra.Command{
+	var a apiFlags
+	return apiCommand(&a, &cobra.Command{
 		Use:     "watch XID",
 		Short:   "Follow one transaction until it has ended",
 		Long:    `watch prints a line for each change of a transaction, until it has ended.`,
@@ -101,7 +101,7 @@ const watchEvery = 300 * time.Millisecond
 
 // follow prints the changes of a transaction after a revision, 0 for all, until it has ended or enough says
 // so. It goes on while the cluster has no leader who knows the transaction.
-func (a *asking) follow(ctx context.Context, out io.Writer, xid string, seen uint64, enough func(*operator.Details) bool) (last operator.Details, err error) {
+func (a *apiFlags) follow(ctx context.Context, out io.Writer, xid string, seen uint64, enough func(*operator.Details) bool) (last operator.Details, err error) {
 	ticks := time.NewTicker(watchEvery)
 	defer ticks.Stop()
 	for told := false; ; {
@@ -139,9 +139,9 @@ func (a *asking) follow(ctx context.Context, out io.Writer, xid string, seen uin
 }
 
 func newAuditCommand() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var cursor string
-	cmd := askingCommand(&a, &cobra.Command{
+	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "audit [XID]",
 		Short: "Show what people did to transactions, accounts and credentials",
 		Long: `audit lists what people did to transactions, accounts, access tokens and the
@@ -199,7 +199,7 @@ Of a saga it ends the step that fails, which you have done, or undone, by hand.`
 }
 
 func (t transactionAction) command() *cobra.Command {
-	var a asking
+	var a apiFlags
 	var reason string
 	var wait time.Duration
 	use, names := string(t.kind)+" XID", []string{"XID"}
@@ -207,7 +207,7 @@ func (t transactionAction) command() *cobra.Command {
 	if t.kind == operator.Resolve {
 		use, names, example = use+" BRANCH", append(names, "BRANCH"), example+" 612345678902"
 	}
-	cmd := askingCommand(&a, &cobra.Command{
+	cmd := apiCommand(&a, &cobra.Command{
 		Use: use, Short: t.short, Long: t.long, Args: exactlyArguments(names...),
 		Example: example + " --reason 'incident 42: stock corrected by hand'",
 	}, func(ctx context.Context, out io.Writer, args []string) error {
@@ -230,7 +230,7 @@ func (t transactionAction) command() *cobra.Command {
 
 // act does something to a transaction and follows it for a while, so that the operator sees
 // whether it has helped.
-func (a *asking) act(ctx context.Context, out io.Writer, xid string, action operator.Action, wait time.Duration) error {
+func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action operator.Action, wait time.Duration) error {
 	before, err := a.Transaction(ctx, xid)
 	if err != nil {
 		return err

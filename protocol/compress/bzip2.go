@@ -38,10 +38,10 @@ func (p *Pool) bunzip2(buf, packed []byte, limit int) ([]byte, error) {
 
 // bunzip2Blocks reads blocks of at most the size: a digit, in units of 100 kB.
 func bunzip2Blocks(buf, packed []byte, size byte, limit int) ([]byte, error) {
-	return unsized(buf, limit, func() (io.Reader, error) {
+	return readUnsized(buf, limit, func() (io.Reader, error) {
 		head := []byte{bzip2Magic[0], bzip2Magic[1], packed[0], size}
 		r := bzip2.NewReader(io.MultiReader(bytes.NewReader(head), bytes.NewReader(packed[2:])))
-		return strict{r}, nil
+		return strictReader{r}, nil
 	})
 }
 

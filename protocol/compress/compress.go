@@ -140,9 +140,9 @@ func checkSize(size uint64, limit int) error {
 	return nil
 }
 
-// room returns size bytes, of buf when it has them, for what the bytes of
-// packed become. One byte of them becomes at most ratio bytes.
-func room(buf []byte, size uint64, packed []byte, ratio uint64, limit int) ([]byte, error) {
+// outputBuffer returns size bytes for the decompressed body, reusing buf if it is large enough. One byte of packed
+// expands to at most ratio bytes.
+func outputBuffer(buf []byte, size uint64, packed []byte, ratio uint64, limit int) ([]byte, error) {
 	if size > ratio*uint64(len(packed)) {
 		return nil, fmt.Errorf("%w: %d bytes cannot come from %d", ErrDamaged, size, len(packed))
 	}

@@ -28,7 +28,7 @@ func (p *Pool) gunzip(buf, packed []byte, limit int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %d bytes, the shortest has %d", ErrDamaged, len(packed), gzipMinLen)
 	}
 	size := binary.LittleEndian.Uint32(packed[len(packed)-4:])
-	body, err := room(buf, uint64(size), packed, gzipRatio, limit)
+	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
 	if err != nil {
 		return nil, err
 	}

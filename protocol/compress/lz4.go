@@ -69,7 +69,7 @@ func (p *Pool) unlz4(buf, packed []byte, limit int) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
-	body, err := room(buf, size, packed, lz4Ratio, limit)
+	body, err := outputBuffer(buf, size, packed, lz4Ratio, limit)
 	if err != nil {
 		return nil, err
 	}

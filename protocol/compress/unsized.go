@@ -6,16 +6,16 @@ import (
 	"io"
 )
 
-// firstTry is the memory that is taken for a body of unknown size, in bytes.
-const firstTry = 4 << 10
+// initialBufferSize is the memory that is taken for a body of unknown size, in bytes.
+const initialBufferSize = 4 << 10
 
-// unsized reads the body of a format that does not say its size. open starts to
+// readUnsized reads the body of a format that does not say its size. open starts to
 // read it, from its beginning each time; every error of a reader means damage. A
-// body that fits buf, or firstTry bytes, is read once. A longer one is read twice,
+// body that fits buf, or initialBufferSize bytes, is read once. A longer one is read twice,
 // the first time for its size alone, so that what is too large costs no memory.
-func unsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte, error) {
-	if cap(buf) < firstTry {
-		buf = make([]byte, firstTry)
+func readUnsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte, error) {
+	if cap(buf) < initialBufferSize {
+		buf = make([]byte, initialBufferSize)
 	}
 	buf = buf[:min(cap(buf), limit+1)]
 	r, err := open()
@@ -54,10 +54,10 @@ func unsized(buf []byte, limit int, open func() (io.Reader, error)) ([]byte, err
 // io.ErrUnexpectedEOF, which io.ReadFull also says of a body that fits.
 var errCut = errors.New("the packed bytes end too early")
 
-// strict is a reader that reports a cut as errCut.
-type strict struct{ r io.Reader }
+// strictReader is a reader that reports a cut as errCut.
+type strictReader struct{ r io.Reader }
 
-func (s strict) Read(p []byte) (int, error) {
+func (s strictReader) Read(p []byte) (int, error) {
 	n, err := s.r.Read(p)
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errCut

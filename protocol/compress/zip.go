@@ -42,7 +42,7 @@ func (p *Pool) unzip(buf, packed []byte, limit int) ([]byte, error) {
 	}
 	descriptor := packed[len(packed)-zipDescriptorLen:]
 	size := binary.LittleEndian.Uint32(descriptor[12:])
-	body, err := room(buf, uint64(size), packed, gzipRatio, limit)
+	body, err := outputBuffer(buf, uint64(size), packed, gzipRatio, limit)
 	if err != nil {
 		return nil, err
 	}

@@ -20,7 +20,7 @@ func (p *Pool) unzlib(buf, packed []byte, limit int) ([]byte, error) {
 	if !ok {
 		r = new(zlibReader)
 	}
-	body, err := unsized(buf, limit, func() (io.Reader, error) { return r.open(packed) })
+	body, err := readUnsized(buf, limit, func() (io.Reader, error) { return r.open(packed) })
 	if err == nil && r.packed.Len() > 0 {
 		err = fmt.Errorf("%w: %d bytes after its end", ErrDamaged, r.packed.Len())
 	}
@@ -42,7 +42,7 @@ func (r *zlibReader) open(packed []byte) (io.Reader, error) {
 	if errors.Is(err, io.EOF) {
 		err = errCut
 	}
-	return strict{r.z}, err
+	return strictReader{r.z}, err
 }
 
 func (p *Pool) appendZlib(dst, body []byte) ([]byte, error) {

@@ -24,7 +24,7 @@ func (p *Pool) unzstd(buf, packed []byte, limit int) ([]byte, error) {
 	if !header.HasFCS {
 		return nil, fmt.Errorf("%w: its header does not say its size", ErrDamaged)
 	}
-	body, err := room(buf, header.FrameContentSize, packed, zstdRatio, limit)
+	body, err := outputBuffer(buf, header.FrameContentSize, packed, zstdRatio, limit)
 	if err != nil {
 		return nil, err
 	}

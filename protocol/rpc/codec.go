@@ -54,7 +54,7 @@ func codingOf(version, id byte) (coding, error) {
 		return coding{hessian.Append, hessian.Decode}, nil
 	}
 	return coding{}, fmt.Errorf("%w: codec %d (%s)%s; set seata.transport.serialization to seata, protobuf or hessian at the peer",
-		ErrCodec, id, codecName(id), whyNot(id))
+		ErrCodec, id, codecName(id), unsupportedCodecReason(id))
 }
 
 func appendNative(dst []byte, m protocol.Message, _ codec.Names) ([]byte, error) {
@@ -93,16 +93,16 @@ func CodecByName(name string) (byte, error) {
 		if slices.Contains(CodecNames(), codecName(id)) {
 			return id, nil
 		}
-		return 0, fmt.Errorf("%w: %q%s; valid are %s", ErrCodec, name, whyNot(id), strings.Join(CodecNames(), ", "))
+		return 0, fmt.Errorf("%w: %q%s; valid are %s", ErrCodec, name, unsupportedCodecReason(id), strings.Join(CodecNames(), ", "))
 	}
 	return 0, fmt.Errorf("%w: %q; valid are %s", ErrCodec, name, strings.Join(CodecNames(), ", "))
 }
 
-// whyNot explains why a codec of Seata's is not spoken: in the body of each the
+// unsupportedCodecReason explains why a codec of Seata's is not spoken: in the body of each the
 // sender names the classes that the receiver builds, and what it may name is
 // known to a Java process only. Such bodies have a history of running code of
 // the sender's choice, and no layout that could be checked.
-func whyNot(id byte) string {
+func unsupportedCodecReason(id byte) string {
 	switch codecName(id) {
 	case "unknown":
 		return ""

@@ -18,8 +18,8 @@ const readBuffer = 16 << 10
 // read is the reader goroutine. It outlives the connection until every pending
 // call has been failed.
 func (c *Conn) read() {
-	r := bufio.NewReaderSize(counted{c}, readBuffer)
-	next, err := c.begins(r)
+	r := bufio.NewReaderSize(countingReader{c}, readBuffer)
+	next, err := c.detectVersion(r)
 	for {
 		if err == nil {
 			err = next(r)
@@ -32,18 +32,18 @@ func (c *Conn) read() {
 	c.failPending()
 }
 
-// counted reads from the connection and counts what it reads.
-type counted struct{ c *Conn }
+// countingReader reads from the connection and counts what it reads.
+type countingReader struct{ c *Conn }
 
-func (r counted) Read(p []byte) (int, error) {
+func (r countingReader) Read(p []byte) (int, error) {
 	n, err := r.c.nc.Read(p)
 	r.c.bytesRead.Add(uint64(n))
 	return n, err
 }
 
-// begins waits for the first frame, whose version is that of all that follow in
+// detectVersion waits for the first frame, whose version is that of all that follow in
 // either direction, and returns what reads frames of it.
-func (c *Conn) begins(r *bufio.Reader) (func(*bufio.Reader) error, error) {
+func (c *Conn) detectVersion(r *bufio.Reader) (func(*bufio.Reader) error, error) {
 	b, err := peekHeader(r, frame.VersionLen)
 	if err != nil {
 		return nil, err

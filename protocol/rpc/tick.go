@@ -34,7 +34,7 @@ func (c *Conn) tick() {
 			if owing += tickEvery; silent == 0 || !waiting {
 				owing = 0
 			}
-			c.listen(silent == 0, owing)
+			c.checkLiveness(silent == 0, owing)
 			if c.o.ReadIdle > 0 && unheard >= c.o.ReadIdle {
 				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), c.o.ReadIdle))
 				return
@@ -42,7 +42,7 @@ func (c *Conn) tick() {
 			// Who writes and hears nothing asks, too: answers may take longer than ReadIdle.
 			quiet := max(written.elapsed(&c.bytesWritten, now), silent)
 			if c.o.WriteIdle > 0 && min(quiet, now.Sub(pinged)) >= c.o.WriteIdle ||
-				c.o.AnswerIdle > 0 && min(owing, now.Sub(pinged)) >= c.o.AnswerIdle/signsOfLife {
+				c.o.AnswerIdle > 0 && min(owing, now.Sub(pinged)) >= c.o.AnswerIdle/livenessProbes {
 				c.ping()
 				pinged = now
 			}
@@ -50,8 +50,8 @@ func (c *Conn) tick() {
 	}
 }
 
-// signsOfLife is how often a peer that owes an answer is asked for a sign of life before it counts as silent.
-const signsOfLife = 4
+// livenessProbes is how often a peer that owes an answer is asked for a sign of life before it counts as silent.
+const livenessProbes = 4
 
 // silence is a time in which the peer sends nothing, or the one that will come next.
 type silence struct {
@@ -59,8 +59,8 @@ type silence struct {
 	now   bool          // it has. Only the ticker reads and writes it.
 }
 
-// listen tells by Silent whether the peer is silent.
-func (c *Conn) listen(heard bool, owing time.Duration) {
+// checkLiveness tells by Silent whether the peer is silent.
+func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 	switch s := c.silence.Load(); {
 	case s.now && heard:
 		c.silence.Store(&silence{begun: make(chan struct{})})

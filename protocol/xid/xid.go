@@ -63,8 +63,8 @@ func Parse(x string) (address string, id int64, err error) {
 	return x[:i], id, nil
 }
 
-// ID returns the transaction id after the last colon of an XID, or 0 when there is none. It is for who looks the
-// transaction up, and finds out then whether the rest is right.
+// ID returns the transaction id after the last colon of an XID, or 0 if there is none. Unlike [Parse], it does not
+// validate the rest.
 func ID(x string) (id int64) {
 	n, unit, i := uint64(0), uint64(1), len(x)-1
 	for ; i >= 0 && x[i] != ':'; i-- {
@@ -121,9 +121,9 @@ func WithBranchType(ctx context.Context, branchType string) context.Context {
 	return with(ctx, carried{xid: x, branchType: branchType})
 }
 
-// Settling returns a context outside of any global transaction, for work that belongs to x all the same:
-// what confirms, cancels or compensates a branch, or what those will take back. Whoever looks at the locks of
-// rows must take it for x's own (see Owner).
+// Settling returns a context outside any global transaction, for work that is still done on behalf of x: a confirm,
+// cancel or compensation, or the writes that these will undo. Checks of global row locks must treat the locks of x as
+// the work's own: see [Owner].
 func Settling(ctx context.Context, x string) context.Context { return with(ctx, carried{settles: x}) }
 
 // Owner returns the transaction that the work of ctx belongs to: the one that ctx carries, or that of Settling.

@@ -46,9 +46,9 @@ type Config struct {
 // Accounts are the people that one server knows.
 type Accounts struct {
 	cfg     Config
-	hashing hashing
-	guesses guesses
-	first   first
+	hashing hasher
+	guesses loginLimiter
+	first   bootstrapToken
 
 	mu   sync.Mutex
 	seen *view
@@ -62,14 +62,14 @@ func New(cfg Config) *Accounts {
 	if cfg.HashMemory == 0 {
 		cfg.HashMemory = hashMemory
 	}
-	return &Accounts{cfg: cfg, hashing: hashing{make(chan struct{}, 2), cfg.HashMemory}}
+	return &Accounts{cfg: cfg, hashing: hasher{make(chan struct{}, 2), cfg.HashMemory}}
 }
 
 // view is what the store had at a moment.
 type view struct {
 	at     time.Time
 	text   string // of the document
-	people people
+	people users
 	// sessions and tokens are by the digests of their secrets.
 	sessions map[string]session
 	tokens   map[string]token
@@ -86,8 +86,8 @@ const (
 	patience = 5 * time.Second
 )
 
-// look returns what the store has, read after the given moment.
-func (a *Accounts) look(ctx context.Context, since time.Time) (*view, error) {
+// viewAfter returns what the store has, read after the given moment.
+func (a *Accounts) viewAfter(ctx context.Context, since time.Time) (*view, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.seen != nil && a.seen.at.After(since) {
@@ -117,14 +117,14 @@ func (a *Accounts) look(ctx context.Context, since time.Time) (*view, error) {
 }
 
 func (a *Accounts) recent(ctx context.Context) (*view, error) {
-	return a.look(ctx, a.cfg.Clock().Add(-fresh))
+	return a.viewAfter(ctx, a.cfg.Clock().Add(-fresh))
 }
 
 // latest reads the store again, also if somebody else has just done so: it is for who has
 // written, or failed to.
 func (a *Accounts) latest(ctx context.Context) (*view, error) {
 	a.forget()
-	return a.look(ctx, time.Time{})
+	return a.viewAfter(ctx, time.Time{})
 }
 
 func (a *Accounts) forget() {
@@ -172,7 +172,7 @@ func (a *Accounts) swap(ctx context.Context, kind, key, old string, value any) e
 
 // edit changes the people, and records that, also if who asks does not wait for it. It begins again if somebody else changes
 // them at the same time.
-func (a *Accounts) edit(asked context.Context, r operator.Record, change func(people) (people, error)) error {
+func (a *Accounts) edit(asked context.Context, r operator.Record, change func(users) (users, error)) error {
 	whole := context.WithoutCancel(asked)
 	ctx, cancel := context.WithTimeout(whole, patience)
 	defer cancel()
@@ -184,7 +184,7 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(pe
 		}
 		next, err := change(v.people)
 		if err == nil {
-			err = a.settle(ctx, v.people)
+			err = a.flushAudit(ctx, v.people)
 		}
 		if err != nil {
 			return err
@@ -195,9 +195,9 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(pe
 		if err != nil {
 			return err
 		}
-		err = insist(ctx, func(ctx context.Context) error { return a.cfg.Store.SwapNote(ctx, v.text, n) })
+		err = withRetry(ctx, func(ctx context.Context) error { return a.cfg.Store.SwapNote(ctx, v.text, n) })
 		if err == nil {
-			if err := a.settle(whole, next); err != nil {
+			if err := a.flushAudit(whole, next); err != nil {
 				a.cfg.Logger.Warn("a change of an account is not in the audit record yet; the next change or start writes it", "account", r.Account, "error", err)
 			}
 			a.forget()
@@ -214,8 +214,8 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(pe
 	}
 }
 
-// insist is audit.Insist for as long as a person waits.
-func insist(ctx context.Context, write func(context.Context) error) error {
+// withRetry is audit.Insist for as long as a person waits.
+func withRetry(ctx context.Context, write func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return audit.Insist(ctx, lagStep, write)
@@ -259,8 +259,8 @@ func (a *Accounts) Add(ctx context.Context, by By, n operator.NewAccount) error 
 	if err != nil {
 		return err
 	}
-	err = a.edit(ctx, by.did(operator.AddAccount, made.name), func(p people) (people, error) { return p.add(made.name, made.account) })
-	return a.told(err, "an account was added", "account", made.name, "role", n.Role, "by", by.Name)
+	err = a.edit(ctx, by.auditRecord(operator.AddAccount, made.name), func(p users) (users, error) { return p.add(made.name, made.account) })
+	return a.logChange(err, "an account was added", "account", made.name, "role", n.Role, "by", by.Name)
 }
 
 // named is an account with its name.
@@ -308,8 +308,8 @@ func (a *Accounts) Change(ctx context.Context, by By, name string, c operator.Ac
 		}
 		key, kind = newSecret()[:keyLength], operator.ChangePassword
 	}
-	err = a.edit(ctx, by.did(kind, name), func(p people) (people, error) { return p.change(name, c.Revision, c.Role, hash, key) })
-	return a.told(err, "an account was changed", "account", name, "role", c.Role, "password", c.Password != "", "by", by.Name)
+	err = a.edit(ctx, by.auditRecord(kind, name), func(p users) (users, error) { return p.change(name, c.Revision, c.Role, hash, key) })
+	return a.logChange(err, "an account was changed", "account", name, "role", c.Role, "password", c.Password != "", "by", by.Name)
 }
 
 // SetPassword replaces the password of a person who knows it. All sessions and tokens of the
@@ -328,12 +328,12 @@ func (a *Accounts) Remove(ctx context.Context, by By, name string, revision uint
 	if err != nil {
 		return err
 	}
-	err = a.edit(ctx, by.did(operator.RemoveAccount, name), func(p people) (people, error) { return p.remove(name, revision) })
-	return a.told(err, "an account was removed", "account", name, "by", by.Name)
+	err = a.edit(ctx, by.auditRecord(operator.RemoveAccount, name), func(p users) (users, error) { return p.remove(name, revision) })
+	return a.logChange(err, "an account was removed", "account", name, "by", by.Name)
 }
 
-// told writes to the log what was done.
-func (a *Accounts) told(err error, what string, about ...any) error {
+// logChange writes to the log what was done.
+func (a *Accounts) logChange(err error, what string, about ...any) error {
 	if err == nil {
 		a.cfg.Logger.Info(what, about...)
 	}

@@ -178,7 +178,7 @@ func TestPasswordsAreHashed(t *testing.T) {
 	require.NoError(t, err)
 	const cost = "$argon2id$v=19$m=19456,t=2,p=1$"
 	require.Contains(t, v.people.Accounts["ann"].Password, cost)
-	require.Contains(t, a.hashing.nobody(), cost)
+	require.Contains(t, a.hashing.dummyHash(), cost)
 }
 
 func TestSessions(t *testing.T) {

@@ -25,14 +25,14 @@ const (
 	minPassword, maxPassword = 12, 256
 )
 
-// hashing bounds the hashes that are computed at once, so that logins take neither the memory nor
+// hasher bounds the hashes that are computed at once, so that logins take neither the memory nor
 // the processors that transactions need.
-type hashing struct {
+type hasher struct {
 	places chan struct{}
 	memory uint32 // KiB for each new hash
 }
 
-func (h hashing) do(ctx context.Context, password string, salt []byte, memory, passes uint32, bytes int) ([]byte, error) {
+func (h hasher) do(ctx context.Context, password string, salt []byte, memory, passes uint32, bytes int) ([]byte, error) {
 	select {
 	case h.places <- struct{}{}:
 		defer func() { <-h.places }()
@@ -43,7 +43,7 @@ func (h hashing) do(ctx context.Context, password string, salt []byte, memory, p
 }
 
 // hash checks a new password and returns what the store keeps of it.
-func (h hashing) hash(ctx context.Context, password string) (string, error) {
+func (h hasher) hash(ctx context.Context, password string) (string, error) {
 	known, err := precis.OpaqueString.String(password)
 	switch n := utf8.RuneCountInString(password); {
 	case err != nil && n > 0:
@@ -63,16 +63,16 @@ func (h hashing) hash(ctx context.Context, password string) (string, error) {
 }
 
 // text is a hash as the store has it: with what it cost.
-func (h hashing) text(salt, sum string) string {
+func (h hasher) text(salt, sum string) string {
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memory, hashPasses, hashThreads, salt, sum)
 }
 
-// nobody is the hash against which the password of an unknown person is checked, so that the
+// dummyHash is the hash against which the password of an unknown person is checked, so that the
 // answer takes as long as for others.
-func (h hashing) nobody() string { return h.text(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
+func (h hasher) dummyHash() string { return h.text(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
 
 // matches tells whether a hash is of the password.
-func (h hashing) matches(ctx context.Context, hash, password string) (bool, error) {
+func (h hasher) matches(ctx context.Context, hash, password string) (bool, error) {
 	var version, memory, passes uint32
 	var threads uint8
 	parts := strings.Split(hash, "$")

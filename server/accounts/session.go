@@ -93,11 +93,11 @@ func (a *Accounts) check(ctx context.Context, name, password, from string) (know
 	}
 	v, err := a.latest(ctx)
 	if err != nil {
-		a.guesses.takeBack(known.name, from) // nobody has looked at the password
+		a.guesses.cancelAttempt(known.name, from) // nobody has looked at the password
 		return known, err
 	}
 	of, there := v.people.Accounts[known.name]
-	right, err := a.hashing.matches(ctx, cmp.Or(of.Password, a.hashing.nobody()), password)
+	right, err := a.hashing.matches(ctx, cmp.Or(of.Password, a.hashing.dummyHash()), password)
 	if err != nil {
 		return known, err
 	}
@@ -166,7 +166,7 @@ func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 // which keeps the session from ending.
 func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Person, error) {
 	key := digest(secret)
-	v, err := a.knowing(ctx, func(v *view) bool { _, there := v.sessions[key]; return there })
+	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.sessions[key]; return there })
 	if err != nil {
 		return Person{}, err
 	}
@@ -192,13 +192,13 @@ func (a *Accounts) renew(ctx context.Context, v *view, key string, s session) {
 	a.forget()
 }
 
-// knowing returns a view that has what is asked for, unless there is no such thing: another
+// viewWith returns a view that has what is asked for, unless there is no such thing: another
 // server may have written it a moment ago.
-func (a *Accounts) knowing(ctx context.Context, has func(*view) bool) (*view, error) {
+func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, error) {
 	began := a.cfg.Clock()
 	v, err := a.recent(ctx)
 	if err == nil && !has(v) {
-		v, err = a.look(ctx, began)
+		v, err = a.viewAfter(ctx, began)
 	}
 	for end := time.Now().Add(lag); err == nil && !has(v) && a.cfg.Lags && time.Now().Before(end); {
 		select {

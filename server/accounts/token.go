@@ -46,7 +46,7 @@ func (t token) public(key string) operator.Token {
 // Token tells whose access token a secret is.
 func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	key := digest(secret)
-	v, err := a.knowing(ctx, func(v *view) bool { _, there := v.tokens[key]; return there })
+	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.tokens[key]; return there })
 	if err != nil {
 		return Person{}, err
 	}
@@ -100,7 +100,7 @@ func (a *Accounts) MakeToken(ctx context.Context, p Person, from string, n opera
 		return made, unavailable(err)
 	}
 	a.forget()
-	return made, a.told(nil, "an access token was made", "account", p.Name, "token", made.ID, "role", role, "ends", made.Ends)
+	return made, a.logChange(nil, "an access token was made", "account", p.Name, "token", made.ID, "role", role, "ends", made.Ends)
 }
 
 // Tokens lists the access tokens that a person may remove, those that end first at the beginning:
@@ -143,7 +143,7 @@ func (a *Accounts) endToken(ctx context.Context, by By, key string, t token) err
 	if err := a.recordToken(ctx, by, operator.RemoveToken, t, key[:idLength]); err != nil {
 		return err
 	}
-	return a.told(a.revoke(ctx, storage.NoteToken, key), "an access token was removed", "account", t.Name, "token", key[:idLength], "by", by.Name)
+	return a.logChange(a.revoke(ctx, storage.NoteToken, key), "an access token was removed", "account", t.Name, "token", key[:idLength], "by", by.Name)
 }
 
 // RemoveToken ends an access token for a person, who asks from an address.

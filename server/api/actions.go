@@ -13,7 +13,7 @@ import (
 const actWait = 25 * time.Second
 
 // act does something to a transaction, and answers with how that stands afterwards.
-func (s *Server) act(ctx context.Context, q *question) (any, error) {
+func (s *Server) act(ctx context.Context, q *request) (any, error) {
 	action := *q.body.(*operator.Action)
 	if q.who.Name != "" {
 		action.Who = q.who.Name
@@ -40,7 +40,7 @@ func (s *Server) act(ctx context.Context, q *question) (any, error) {
 const maxRecords = 100
 
 // audit answers with a page of what operators did.
-func (s *Server) audit(ctx context.Context, q *question) (any, error) {
+func (s *Server) audit(ctx context.Context, q *request) (any, error) {
 	records, err := s.records(ctx, q.text("xid"))
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ type Download interface {
 }
 
 // backup answers with all that the store holds.
-func (s *Server) backup(context.Context, *question) (any, error) {
+func (s *Server) backup(context.Context, *request) (any, error) {
 	if s.cfg.Backup == nil {
 		return nil, failed(operator.CodeRefused, "back it up with the tools of that database: see docs/upgrading.md",
 			"the transactions of this server are in "+s.cfg.Place)
@@ -34,19 +34,19 @@ const downloadPause = time.Minute
 func (s *Server) send(w http.ResponseWriter, d Download) {
 	defer d.Close()
 	w.Header().Set("Content-Type", "application/octet-stream")
-	if _, err := d.WriteTo(&patient{w, http.NewResponseController(w)}); err != nil {
+	if _, err := d.WriteTo(&deadlineWriter{w, http.NewResponseController(w)}); err != nil {
 		s.cfg.Logger.Warn("a download was interrupted", "error", err)
 		panic(http.ErrAbortHandler) // a regular end of the answer would look like a success
 	}
 }
 
-// patient writes to a client for as long as that reads.
-type patient struct {
+// deadlineWriter writes to a client for as long as that reads.
+type deadlineWriter struct {
 	http.ResponseWriter
 	connection *http.ResponseController
 }
 
-func (p *patient) Write(b []byte) (int, error) {
+func (p *deadlineWriter) Write(b []byte) (int, error) {
 	// Where it is not possible there is no deadline either.
 	_ = p.connection.SetWriteDeadline(time.Now().Add(downloadPause))
 	return p.ResponseWriter.Write(b)

@@ -34,12 +34,12 @@ func allow(r *http.Request, needs operator.Role) error {
 	return nil
 }
 
-// passedOn are headers that a proxy adds: the request comes from elsewhere.
-var passedOn = []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"}
+// proxyHeaders are headers that a proxy adds: the request comes from elsewhere.
+var proxyHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"}
 
 // fromLoopback tells whether a request was made on this machine.
 func fromLoopback(r *http.Request) bool {
-	for _, name := range passedOn {
+	for _, name := range proxyHeaders {
 		if r.Header.Get(name) != "" {
 			return false
 		}

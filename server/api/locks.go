@@ -19,14 +19,14 @@ func (f *lockFilter) selects(table, key string) bool {
 	return (f.table == "" || f.table == table) && (f.key == "" || f.key == key)
 }
 
-// place is where a list of locks goes on: at the transaction with an id, after so many of its
+// lockCursor is where a list of locks goes on: at the transaction with an id, after so many of its
 // rows, or at the next transaction if that one has ended.
-type place struct {
+type lockCursor struct {
 	at   int64
 	rows int
 }
 
-func (q *question) place() (p place, err error) {
+func (q *request) place() (p lockCursor, err error) {
 	text := q.text("cursor")
 	if text == "" {
 		return p, nil
@@ -41,10 +41,10 @@ func (q *question) place() (p place, err error) {
 	return p, nil
 }
 
-func (p place) String() string { return strconv.FormatInt(p.at, 10) + "-" + strconv.Itoa(p.rows) }
+func (p lockCursor) String() string { return strconv.FormatInt(p.at, 10) + "-" + strconv.Itoa(p.rows) }
 
 // locks answers with a page of the locked rows.
-func (s *Server) locks(ctx context.Context, q *question) (any, error) {
+func (s *Server) locks(ctx context.Context, q *request) (any, error) {
 	f := lockFilter{resource: q.text("resource"), table: q.text("table"), key: q.text("key")}
 	limit, err := q.limit()
 	if err != nil {
@@ -62,7 +62,7 @@ func (s *Server) locks(ctx context.Context, q *question) (any, error) {
 		}
 		return s.withWaiters(ctx, q, list.page), err
 	}
-	if f.table != "" && f.key != "" && from == (place{}) {
+	if f.table != "" && f.key != "" && from == (lockCursor{}) {
 		if found, err := s.lockOf(ctx, f); err != nil || len(found) > 0 {
 			return s.withWaiters(ctx, q, operator.Page[operator.Lock]{Items: found}), err
 		}
@@ -70,13 +70,13 @@ func (s *Server) locks(ctx context.Context, q *question) (any, error) {
 	next, err := s.scan(ctx, max(0, from.at-1), list.add)
 	if list.page.Next == "" && next != "" {
 		id, _ := strconv.ParseInt(next, 10, 64)
-		list.page.Next = place{at: id + 1}.String()
+		list.page.Next = lockCursor{at: id + 1}.String()
 	}
 	return s.withWaiters(ctx, q, list.page), err
 }
 
 // withWaiters counts who waits for the rows of a page.
-func (s *Server) withWaiters(ctx context.Context, q *question, page operator.Page[operator.Lock]) operator.Page[operator.Lock] {
+func (s *Server) withWaiters(ctx context.Context, q *request, page operator.Page[operator.Lock]) operator.Page[operator.Lock] {
 	if len(page.Items) == 0 {
 		return page
 	}
@@ -93,7 +93,7 @@ func (s *Server) withWaiters(ctx context.Context, q *question, page operator.Pag
 }
 
 // waits answers with who waits for rows of others.
-func (s *Server) waits(ctx context.Context, q *question) (any, error) {
+func (s *Server) waits(ctx context.Context, q *request) (any, error) {
 	return operator.Page[operator.Wait]{Items: s.waitsOf(ctx, q, "")}, nil
 }
 
@@ -122,7 +122,7 @@ func (s *Server) lockOf(ctx context.Context, f lockFilter) ([]operator.Lock, err
 type lockList struct {
 	filter lockFilter
 	limit  int
-	from   place
+	from   lockCursor
 	page   operator.Page[operator.Lock]
 }
 
@@ -144,7 +144,7 @@ func (l *lockList) add(state *storage.State) bool {
 				return nil
 			}
 			if len(l.page.Items) == l.limit {
-				l.page.Next = place{state.Global.ID, seen - 1}.String()
+				l.page.Next = lockCursor{state.Global.ID, seen - 1}.String()
 				return errPageFull
 			}
 			l.page.Items = append(l.page.Items, operator.Lock{

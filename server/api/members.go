@@ -12,7 +12,7 @@ import (
 )
 
 // members lists the nodes of the cluster.
-func (s *Server) members(ctx context.Context, _ *question) (any, error) {
+func (s *Server) members(ctx context.Context, _ *request) (any, error) {
 	if s.cfg.Cluster == nil {
 		return operator.Page[operator.Member]{Items: []operator.Member{}}, nil
 	}
@@ -22,7 +22,7 @@ func (s *Server) members(ctx context.Context, _ *question) (any, error) {
 
 // changeMember does what an administrator wants with a node of the cluster. Any node takes it, as the wish is a note in the
 // store, which the leader follows.
-func (s *Server) changeMember(ctx context.Context, q *question) (any, error) {
+func (s *Server) changeMember(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Cluster == nil {
 		return nil, failed(operator.CodeRefused, "start it with cluster.nodes: docs/cluster.md says how one server becomes three", "this server is no node of a cluster")
 	}

@@ -35,8 +35,8 @@ const (
 	nodeTimeout   = 2 * time.Second
 )
 
-// colleagues are the other nodes, as this one asks them.
-type colleagues struct {
+// peerClient are the other nodes, as this one asks them.
+type peerClient struct {
 	self string
 	http *http.Transport
 	// timeout is nodeTimeout.
@@ -45,19 +45,19 @@ type colleagues struct {
 
 // newColleagues asks them over connections that dial makes: with TLS if the server's port speaks
 // it, though the addresses begin with http.
-func newColleagues(self string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *colleagues {
-	return &colleagues{self, &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 4, IdleConnTimeout: 30 * time.Second}, nodeTimeout} // without a proxy
+func newColleagues(self string, dial func(ctx context.Context, network, address string) (net.Conn, error)) *peerClient {
+	return &peerClient{self, &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 4, IdleConnTimeout: 30 * time.Second}, nodeTimeout} // without a proxy
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c *colleagues) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c *peerClient) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set(headAsked, c.self)
-	passOn(r)
+	forwardCredentials(r)
 	return c.http.RoundTrip(r)
 }
 
-func (c *colleagues) client(node string) *operator.Client {
+func (c *peerClient) client(node string) *operator.Client {
 	return &operator.Client{Server: node, HTTP: &http.Client{Transport: c, Timeout: c.timeout}}
 }
 
@@ -99,7 +99,7 @@ type part[T any] struct {
 
 // gather asks all other nodes at once for their parts of an answer. There is none if another
 // node asks this one.
-func gather[T any](ctx context.Context, s *Server, q *question, ask func(context.Context, *operator.Client) (T, error)) []part[T] {
+func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.Context, *operator.Client) (T, error)) []part[T] {
 	if s.cfg.Nodes == nil || q.node {
 		return nil
 	}
@@ -117,14 +117,14 @@ func gather[T any](ctx context.Context, s *Server, q *question, ask func(context
 	return parts
 }
 
-// sharesTrouble tells whether other nodes know of transactions that wait, and this one does
+// needsPeerDiagnostics tells whether other nodes know of transactions that wait, and this one does
 // not: in a cluster with a leader that one knows all.
-func (s *Server) sharesTrouble() bool { return s.cfg.Cluster == nil }
+func (s *Server) needsPeerDiagnostics() bool { return s.cfg.Cluster == nil }
 
 // waitsOf lists who waits for the rows of a transaction, or with an empty XID of all.
-func (s *Server) waitsOf(ctx context.Context, q *question, x string) []operator.Wait {
+func (s *Server) waitsOf(ctx context.Context, q *request, x string) []operator.Wait {
 	all := s.cfg.Coordinator.Trouble().Waits
-	if s.sharesTrouble() {
+	if s.needsPeerDiagnostics() {
 		for _, p := range gather(ctx, s, q, func(ctx context.Context, c *operator.Client) (operator.Page[operator.Wait], error) {
 			return c.Waits(ctx)
 		}) {

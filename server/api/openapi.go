@@ -12,4 +12,4 @@ import (
 //go:embed openapi.json
 var document json.RawMessage
 
-func (s *Server) openAPI(context.Context, *question) (any, error) { return document, nil }
+func (s *Server) openAPI(context.Context, *request) (any, error) { return document, nil }

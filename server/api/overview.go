@@ -18,8 +18,8 @@ import (
 
 // overview answers with how the server and its transactions are doing, with what the other
 // nodes count.
-func (s *Server) overview(ctx context.Context, q *question) (any, error) {
-	counts, held, trouble := s.cfg.Coordinator.Stats(), s.held(), s.cfg.Coordinator.Trouble()
+func (s *Server) overview(ctx context.Context, q *request) (any, error) {
+	counts, held, trouble := s.cfg.Coordinator.Stats(), s.storeCounts(), s.cfg.Coordinator.Trouble()
 	o := operator.Overview{
 		Version: s.cfg.Build.Version, Commit: s.cfg.Build.Commit, Node: s.cfg.Address, Store: s.cfg.Place, Started: s.started.UTC(), Now: time.Now().UTC(), Ready: "ok",
 		Open: held.Globals, Branches: held.Branches, Locks: held.Locks,
@@ -34,7 +34,7 @@ func (s *Server) overview(ctx context.Context, q *question) (any, error) {
 	if err := s.cfg.Ready(); err != nil {
 		o.Ready = err.Error()
 	}
-	oldest, lingering := s.elders(ctx, q)
+	oldest, lingering := s.longRunning(ctx, q)
 	o.Lingering = len(lingering)
 	if oldest != nil {
 		t := s.summary(oldest)
@@ -78,8 +78,8 @@ func timesOf(counts coordinator.Times) []operator.Times {
 	return times
 }
 
-// tally is what the store held when it was last asked.
-type tally struct {
+// cachedCounts is what the store held when it was last asked.
+type cachedCounts struct {
 	mu    sync.Mutex
 	held  storage.Stats
 	until time.Time
@@ -89,8 +89,8 @@ type tally struct {
 // an index whole for that.
 const countShare = 50
 
-// held is what the store holds now, or has held a moment ago where it has to count.
-func (s *Server) held() storage.Stats {
+// storeCounts is what the store holds now, or has held a moment ago where it has to count.
+func (s *Server) storeCounts() storage.Stats {
 	if s.cfg.Store.ReadsAtOnce() {
 		return s.cfg.Store.Stats()
 	}
@@ -170,7 +170,7 @@ func (s *Server) nodes() []operator.Node {
 }
 
 // services lists the connected clients, those of other nodes too.
-func (s *Server) services(ctx context.Context, q *question) (any, error) {
+func (s *Server) services(ctx context.Context, q *request) (any, error) {
 	items := []operator.Service{}
 	for _, c := range s.cfg.Peers.Clients() {
 		if c.Node != "" {
@@ -194,7 +194,7 @@ func (s *Server) services(ctx context.Context, q *question) (any, error) {
 }
 
 // settings lists the server's settings.
-func (s *Server) settings(context.Context, *question) (any, error) {
+func (s *Server) settings(context.Context, *request) (any, error) {
 	var items []operator.Setting
 	if s.cfg.Settings != nil {
 		items = s.cfg.Settings()

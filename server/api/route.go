@@ -36,7 +36,7 @@ type route struct {
 	// body is what a request carries, result what it is answered with, each as a zero value. Without
 	// a result the answer is a Download.
 	body, result any
-	answer       func(*Server, context.Context, *question) (any, error)
+	answer       func(*Server, context.Context, *request) (any, error)
 }
 
 // parameter is a part of a request's query.
@@ -62,8 +62,8 @@ const (
 	maxBody      = 64 << 10
 )
 
-// question is a request that was checked.
-type question struct {
+// request is a validated HTTP request.
+type request struct {
 	request *http.Request
 	// reply has the headers of the answer.
 	reply http.Header
@@ -80,25 +80,25 @@ type question struct {
 	body any
 }
 
-func (q *question) text(name string) string { return q.values.Get(name) }
+func (q *request) text(name string) string { return q.values.Get(name) }
 
-func (q *question) number(name string, otherwise int) int {
+func (q *request) number(name string, otherwise int) int {
 	if n, err := strconv.Atoi(q.values.Get(name)); err == nil {
 		return n
 	}
 	return otherwise
 }
 
-func (q *question) yes(name string) bool { return q.values.Get(name) == "true" }
+func (q *request) yes(name string) bool { return q.values.Get(name) == "true" }
 
-func (q *question) period(name string) time.Duration {
+func (q *request) period(name string) time.Duration {
 	d, _ := time.ParseDuration(q.values.Get(name)) // which was checked
 	return d
 }
 
 // read checks a request. Everything that is wrong with it is an error for its caller.
-func (r *route) read(w http.ResponseWriter, h *http.Request) (*question, error) {
-	q := &question{request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"), node: h.Header.Get(headAsked) != ""}
+func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
+	q := &request{request: h, reply: w.Header(), from: h.RemoteAddr, xid: h.PathValue("xid"), node: h.Header.Get(headAsked) != ""}
 	var err error
 	if q.values, err = url.ParseQuery(h.URL.RawQuery); err != nil {
 		return nil, bad("escape the values as in a URL", "the query cannot be read: "+err.Error())

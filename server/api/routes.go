@@ -13,7 +13,7 @@ var (
 )
 
 // routes lists the paths of the API.
-func routes() []route { return append(operatorsRoutes(), peoplesRoutes()...) }
+func routes() []route { return append(operatorsRoutes(), accountRoutes()...) }
 
 // operatorsRoutes are the paths about transactions.
 //

@@ -22,7 +22,7 @@ func sagasOf(state *storage.State) (sagas []operator.Saga) {
 		if outline, ok := protocol.ParseSagaOutline(b.ApplicationData); ok {
 			saga.Complete, saga.States = true, statesOf(&outline)
 		}
-		saga.States = stand(saga, state.Branches[i:])
+		saga.States = markStates(saga, state.Branches[i:])
 		if i > 0 && over(sagas, name, state.Branches[i-1].ResourceID) {
 			for j := range saga.States {
 				if saga.States[j].Standing == operator.SagaHere {
@@ -68,9 +68,9 @@ func statesOf(o *protocol.SagaOutline) (states []operator.SagaState) {
 	return states
 }
 
-// stand marks the states of a saga by its branches, of which each is one run of a state. A machine
+// markStates marks the states of a saga by its branches, of which each is one run of a state. A machine
 // that is not known becomes the path of the runs.
-func stand(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
+func markStates(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
 	states, last := saga.States, -1
 	for i := range branches {
 		name, ran, _ := strings.Cut(branches[i].ResourceID, "#")
@@ -88,15 +88,15 @@ func stand(saga operator.Saga, branches []storage.Branch) []operator.SagaState {
 			states[last].Standing = operator.SagaPassed
 		}
 		states[at].Runs++
-		states[at].Standing = standingOf(branches[i].Status)
+		states[at].Standing = stateStatus(branches[i].Status)
 		last = at
 	}
 	return states
 }
 
-// standingOf is how the latest run of a state stands. Engines report failures and compensations,
+// stateStatus is how the latest run of a state stands. Engines report failures and compensations,
 // and mostly leave out that a run succeeded.
-func standingOf(s protocol.BranchStatus) operator.SagaStanding {
+func stateStatus(s protocol.BranchStatus) operator.SagaStanding {
 	switch s {
 	case protocol.BranchPhaseTwoRollbacked:
 		return operator.SagaUndone

@@ -123,7 +123,7 @@ func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 		"GET globalSession/query": s.seataSessions, "GET globalLock/query": s.seataLocks, "GET globalLock/check": s.seataHolds,
 	}
 	if answer := questions[asked]; answer != nil {
-		if _, err := s.admit(h, operator.Read); err != nil {
+		if _, err := s.authorize(h, operator.Read); err != nil {
 			s.seataAnswer(w, nil, err)
 			return
 		}
@@ -141,7 +141,7 @@ func (s *Server) seata(w http.ResponseWriter, h *http.Request) {
 		s.fail(w, notFound("see "+Prefix+"openapi.json for what there is", "there is no such path"))
 		return
 	}
-	who, err := s.admit(h, operator.Operate)
+	who, err := s.authorize(h, operator.Operate)
 	if err == nil && refusal != "" {
 		err = errors.New(refusal)
 	}
@@ -169,7 +169,7 @@ func (s *Server) seataAnswer(w http.ResponseWriter, value any, err error) {
 func (s *Server) seataAct(h *http.Request, who accounts.Person, kind operator.Kind, ends bool) error {
 	query := h.URL.Query()
 	action := operator.Action{Kind: kind, Reason: "asked for through Seata's console API"}
-	q := &question{who: who, from: h.RemoteAddr, xid: query.Get("xid"), body: &action}
+	q := &request{who: who, from: h.RemoteAddr, xid: query.Get("xid"), body: &action}
 	if kind == operator.Resolve {
 		id, err := strconv.ParseInt(query.Get("branchId"), 10, 64)
 		if err != nil {
@@ -282,7 +282,7 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 
 // seataHolds tells whether a branch holds locks.
 func (s *Server) seataHolds(ctx context.Context, v url.Values) (any, error) {
-	state, err := s.load(ctx, &question{xid: v.Get("xid")})
+	state, err := s.load(ctx, &request{xid: v.Get("xid")})
 	if err != nil {
 		return nil, err
 	}

@@ -71,8 +71,8 @@ type Server struct {
 	cfg        Config
 	started    time.Time
 	mux        *http.ServeMux
-	colleagues *colleagues
-	tally      tally
+	colleagues *peerClient
+	tally      cachedCounts
 }
 
 // New prepares a Server.
@@ -98,7 +98,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // serve answers one request.
 func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
-	who, err := s.admit(h, r.needs)
+	who, err := s.authorize(h, r.needs)
 	if err == nil && r.people && s.cfg.Accounts == nil {
 		err = notFound("use a server that qiao server starts", "this server has no accounts")
 	}

@@ -20,9 +20,9 @@ import (
 
 // stuck answers with a page of the transactions that wait for an operator or for a service, keep others waiting, or linger.
 // The coordinators know nearly all, so that nobody has to look through the others.
-func (s *Server) stuck(ctx context.Context, q *question, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
+func (s *Server) stuck(ctx context.Context, q *request, f *filter, after int64, limit int) (page operator.Page[operator.Transaction], err error) {
 	page, err = s.ownStuck(ctx, q, f, after, limit)
-	if err != nil || !s.sharesTrouble() {
+	if err != nil || !s.needsPeerDiagnostics() {
 		return page, err
 	}
 	asked := operator.Filter{
@@ -42,11 +42,11 @@ func (s *Server) stuck(ctx context.Context, q *question, f *filter, after int64,
 }
 
 // ownStuck is the part of stuck that this node knows.
-func (s *Server) ownStuck(ctx context.Context, q *question, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
+func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int64, limit int) (operator.Page[operator.Transaction], error) {
 	began, page := time.Now(), operator.Page[operator.Transaction]{Items: []operator.Transaction{}}
 	trouble := s.cfg.Coordinator.Trouble()
 	blocking := s.blocking(ctx, &trouble)
-	_, lingering := s.elders(ctx, q)
+	_, lingering := s.longRunning(ctx, q)
 	var ids []int64
 	xids := make(map[int64]string)
 	for _, x := range slices.Concat(trouble.Parked, trouble.Retrying, slices.Collect(maps.Keys(blocking)), slices.Collect(maps.Keys(lingering))) {
@@ -57,7 +57,7 @@ func (s *Server) ownStuck(ctx context.Context, q *question, f *filter, after int
 	slices.Sort(ids)
 	for i, id := range ids {
 		late := i > 0 && time.Since(began) >= s.colleagues.timeout/2 // the node that asks would miss the page
-		if i == s.examine() || len(page.Items) == limit || late {
+		if i == s.scanLimit() || len(page.Items) == limit || late {
 			page.Next = strconv.FormatInt(ids[i-1], 10)
 			break
 		}
@@ -71,7 +71,7 @@ func (s *Server) ownStuck(ctx context.Context, q *question, f *filter, after int
 		if state.Exists() && !state.Finished() && f.selects(&state) {
 			item := s.summary(&state)
 			if open := cmp.Or(blocking[state.XID], lingering[state.XID]); item.Reason == "" && open != "" {
-				item.Reason = open + s.silence(&state)
+				item.Reason = open + s.describeDisconnected(&state)
 			}
 			item.Lingers = blocking[state.XID] == "" && lingering[state.XID] != ""
 			page.Items = append(page.Items, item)
@@ -119,8 +119,8 @@ func blocks(b *coordinator.Blocker) string {
 		b.Refused, time.Since(moment(b.Last)).Round(time.Second), table, key, protocol.HideCredentials(resource))
 }
 
-// silence says so if nobody is connected who could decide a transaction.
-func (s *Server) silence(state *storage.State) string {
+// describeDisconnected says so if nobody is connected who could decide a transaction.
+func (s *Server) describeDisconnected(state *storage.State) string {
 	if id := state.Global.ApplicationID; id != "" && !s.cfg.Peers.HasApplication(id) {
 		return "; no process of " + id + ", which has to decide it, is connected to this server: it may have died"
 	}
@@ -129,16 +129,17 @@ func (s *Server) silence(state *storage.State) string {
 
 func isOld(state *storage.State) bool { return time.Since(moment(state.Global.BeganAt)) >= blocksAfter }
 
-// elders finds the open transaction that was begun first, and those that linger, with how far each has come: a service hangs, as for a
-// lock in its database, of which nobody here hears anything. Of the nodes that share a store, only the one that was asked first looks.
-func (s *Server) elders(ctx context.Context, q *question) (oldest *storage.State, lingering map[string]string) {
-	if q.node && s.sharesTrouble() {
+// longRunning finds the oldest open transaction and those that take long, with the progress of each. A service may
+// hang, for example on a lock in its database, without the coordinator hearing of it. Of the nodes that share a store,
+// only the one that was asked first looks.
+func (s *Server) longRunning(ctx context.Context, q *request) (oldest *storage.State, lingering map[string]string) {
+	if q.node && s.needsPeerDiagnostics() {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, blockingWait)
 	defer cancel()
 	lingering = make(map[string]string)
-	began, left := time.Now(), s.examine()
+	began, left := time.Now(), s.scanLimit()
 	for after, more := int64(0), true; more; {
 		more = false
 		// That the store does not answer, or a node does not lead, is told elsewhere.
@@ -147,7 +148,7 @@ func (s *Server) elders(ctx context.Context, q *question) (oldest *storage.State
 				oldest = &state
 			}
 			if lingers(&state) {
-				lingering[state.XID] = howFar(&state)
+				lingering[state.XID] = describeProgress(&state)
 			}
 			left--
 			if left%clockEvery == 0 && time.Since(began) > pageTime {
@@ -167,8 +168,8 @@ func lingers(state *storage.State) bool {
 	return isOld(state) && txn.Lingers(state, time.Now().UnixMilli())
 }
 
-// howFar says how far a transaction without a decision has come.
-func howFar(state *storage.State) string {
+// describeProgress says how far a transaction without a decision has come.
+func describeProgress(state *storage.State) string {
 	ago := func(millis int64) time.Duration { return time.Since(moment(millis)).Round(time.Second) }
 	end := "will be over in " + (-ago(state.Global.Deadline())).String()
 	if late := ago(state.Global.Deadline()); late >= 0 {

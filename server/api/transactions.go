@@ -30,7 +30,7 @@ const (
 )
 
 // limit is how many items the page may have.
-func (q *question) limit() (int, error) {
+func (q *request) limit() (int, error) {
 	n := q.number("limit", defaultLimit)
 	if n > operator.MaxPage {
 		return 0, bad("ask for several pages", fmt.Sprintf("limit=%d: at most %d items fit on a page", n, operator.MaxPage))
@@ -38,8 +38,8 @@ func (q *question) limit() (int, error) {
 	return n, nil
 }
 
-// examine is how many transactions a page examines at most.
-func (s *Server) examine() int {
+// scanLimit is how many transactions a page examines at most.
+func (s *Server) scanLimit() int {
 	if s.cfg.Store.ReadsAtOnce() {
 		return examineNear
 	}
@@ -50,7 +50,7 @@ func (s *Server) examine() int {
 var errCursor = bad("take next of the page before, or leave the cursor out to begin anew", "the cursor is none of this list")
 
 // idCursor reads the cursor of a list in the order of transactions' ids.
-func (q *question) idCursor() (after int64, err error) {
+func (q *request) idCursor() (after int64, err error) {
 	text := q.text("cursor")
 	if text == "" {
 		return 0, nil
@@ -63,7 +63,7 @@ func (q *question) idCursor() (after int64, err error) {
 }
 
 // offset reads the cursor of a list that is there as a whole.
-func (q *question) offset() (int, error) {
+func (q *request) offset() (int, error) {
 	text := q.text("cursor")
 	if text == "" {
 		return 0, nil
@@ -92,7 +92,7 @@ type filter struct {
 	before int64
 }
 
-func (q *question) filter() (f filter, err error) {
+func (q *request) filter() (f filter, err error) {
 	f = filter{application: q.text("application"), group: q.text("group"), name: q.text("name"), resource: q.text("resource"), x: q.text("xid")}
 	if age := q.period("olderThan"); age > 0 {
 		f.before = time.Now().Add(-age).UnixMilli()
@@ -144,7 +144,7 @@ func sameResource(asked, id string) bool {
 }
 
 // transactions answers with a page of the open transactions.
-func (s *Server) transactions(ctx context.Context, q *question) (any, error) {
+func (s *Server) transactions(ctx context.Context, q *request) (any, error) {
 	f, err := q.filter()
 	if err != nil {
 		return nil, err
@@ -210,7 +210,7 @@ func (s *Server) search(ctx context.Context, f *filter, after int64, limit int, 
 // scan calls f with the transactions after an id, as many as a page may examine, until f
 // returns false. It returns the cursor of what follows.
 func (s *Server) scan(ctx context.Context, after int64, f func(*storage.State) bool) (next string, err error) {
-	began, left := time.Now(), s.examine()
+	began, left := time.Now(), s.scanLimit()
 	err = s.cfg.Store.Scan(ctx, after, func(state storage.State) bool {
 		left--
 		if left%clockEvery == 0 && time.Since(began) > pageTime {
@@ -234,7 +234,7 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	t := operator.Transaction{
 		XID: state.XID, Status: txn.Status(state).String(), Phase: phaseOf(state), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Began: moment(g.BeganAt), Deadline: moment(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
-		Reason: hideIn(reasonOf(state), state), Branches: len(state.Branches),
+		Reason: redact(reasonOf(state), state), Branches: len(state.Branches),
 	}
 	if txn.InPhaseTwo(g.Status) && g.DueAt > 0 {
 		due := moment(g.DueAt)
@@ -277,9 +277,9 @@ func reasonOf(state *storage.State) string {
 	return strings.Join(reasons, "\n")
 }
 
-// hideIn hides the credentials in the ids of a transaction's resources wherever a text names
+// redact hides the credentials in the ids of a transaction's resources wherever a text names
 // them.
-func hideIn(text string, state *storage.State) string {
+func redact(text string, state *storage.State) string {
 	for i := range state.Branches {
 		if id := state.Branches[i].ResourceID; id != "" && text != "" {
 			text = strings.ReplaceAll(text, id, protocol.HideCredentials(id))
@@ -297,7 +297,7 @@ func countRows(b *storage.Branch) (n int) {
 }
 
 // transaction answers with all that is known of one transaction.
-func (s *Server) transaction(ctx context.Context, q *question) (any, error) {
+func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	state, err := s.load(ctx, q)
 	if err != nil {
 		return nil, err
@@ -309,9 +309,9 @@ func (s *Server) transaction(ctx context.Context, q *question) (any, error) {
 	if d.Phase == operator.Open {
 		trouble := s.cfg.Coordinator.Trouble()
 		if i := slices.IndexFunc(trouble.Blockers, func(b coordinator.Blocker) bool { return b.XID == q.xid }); i >= 0 {
-			d.Reason = blocks(&trouble.Blockers[i]) + s.silence(&state)
+			d.Reason = blocks(&trouble.Blockers[i]) + s.describeDisconnected(&state)
 		} else if lingers(&state) {
-			d.Reason = howFar(&state) + s.silence(&state)
+			d.Reason = describeProgress(&state) + s.describeDisconnected(&state)
 		}
 	}
 	if d.Audit, err = s.records(ctx, q.xid); err != nil {
@@ -325,7 +325,7 @@ func (s *Server) transaction(ctx context.Context, q *question) (any, error) {
 }
 
 // load reads the transaction that a path names.
-func (s *Server) load(ctx context.Context, q *question) (state storage.State, err error) {
+func (s *Server) load(ctx context.Context, q *request) (state storage.State, err error) {
 	if _, _, err := xid.Parse(q.xid); err != nil {
 		return state, bad("an XID has the form host:port:number, as in the services' logs", err.Error())
 	}
@@ -352,7 +352,7 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 	for _, p := range problems {
 		if p.Branch == b.ID {
 			at := moment(p.At)
-			shown.Error, shown.ErrorAt = hideIn(p.Why(), state), &at
+			shown.Error, shown.ErrorAt = redact(p.Why(), state), &at
 			if p.Status != protocol.BranchUnknown {
 				shown.Status = p.Status.String()
 			}

@@ -57,7 +57,7 @@ func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 		case <-watch.Changed():
 		}
 		for _, rm := range watch.Take() {
-			for _, m := range a.news(rm) {
+			for _, m := range a.diff(rm) {
 				select {
 				case window <- struct{}{}:
 				case <-conn.Done():
@@ -106,9 +106,9 @@ func headOf(rm peers.LocalRM) map[string]string {
 	return head
 }
 
-// news notes how a resource manager is now and returns what the far end has to be
+// diff notes how a resource manager is now and returns what the far end has to be
 // told of it. From then on the far end's orders are for what was noted.
-func (a *announcer) news(rm peers.LocalRM) []protocol.Message {
+func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	number := rm.Channel.Number()
@@ -149,9 +149,9 @@ func difference(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { _, ok := known[s]; return ok })
 }
 
-// order hands an order of the far end to the resource manager it names. It runs on
+// relayPhaseTwo hands an order of the far end to the resource manager it names. It runs on
 // the link's reader and does not block.
-func (a *announcer) order(conn *rpc.Conn, r rpc.Request) {
+func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	undelivered := noOutcome(r.Message)
 	number, err := channelOf(r.Head)
 	if err == nil && undelivered == nil {
@@ -165,7 +165,7 @@ func (a *announcer) order(conn *rpc.Conn, r rpc.Request) {
 		err := conn.Reply(r, m, head)
 		if err != nil && head == nil && !errors.Is(err, rpc.ErrClosed) {
 			// Such as an answer that cannot be written: no reason to end the link.
-			err = conn.Reply(r, undelivered, without(err))
+			err = conn.Reply(r, undelivered, undeliveredHead(err))
 		}
 		if err != nil {
 			conn.Close(err) // so that the far end asks again instead of waiting
@@ -181,15 +181,15 @@ func (a *announcer) order(conn *rpc.Conn, r rpc.Request) {
 	a.mesh.stats.carried.Add(1)
 	to.channel.Order(r.Message, a.mesh.cfg.AnswerTimeout, func(answer protocol.Message, err error) {
 		if err != nil {
-			reply(undelivered, without(err))
+			reply(undelivered, undeliveredHead(err))
 			return
 		}
 		reply(answer, nil)
 	})
 }
 
-// without is the head map of what is no answer.
-func without(err error) map[string]string {
+// undeliveredHead is the head map of a phase-two request that got no response.
+func undeliveredHead(err error) map[string]string {
 	const maxReason = 1024
 	why := err.Error()
 	if len(why) > maxReason {

@@ -51,7 +51,7 @@ func TestAnnouncementsAddUp(t *testing.T) {
 		known := make(map[uint64]*peers.Channel)
 		tell := func() {
 			for _, rm := range watch.Take() {
-				for _, m := range a.news(rm) {
+				for _, m := range a.diff(rm) {
 					hear(t, there, known, rm, m)
 				}
 			}
@@ -124,6 +124,6 @@ func TestManyResourcesAreAnnouncedInParts(t *testing.T) {
 	}
 	_, err := c.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: "x"}, all, false)
 	require.NoError(t, err)
-	require.Len(t, a.news(watch.Take()[0]), 3)
+	require.Len(t, a.diff(watch.Take()[0]), 3)
 	require.Empty(t, watch.Take())
 }

@@ -11,7 +11,7 @@
 //	RegisterTM             to the far end   opens the link: HeadNode, HeadMeant, HeadMember
 //	RegisterRM             to the far end   a resource manager, or further resources: HeadChannel, HeadAddress
 //	UnregisterRM           to the far end   resources go, or without any the resource manager: HeadChannel
-//	BranchCommit, -Rollback  to the near end  an order: HeadChannel
+//	BranchCommit, -Rollback  to the near end  a phase-two request: HeadChannel
 //	its answer             to the far end   HeadUndelivered, when it is none
 //	any request            to the far end   of a client: HeadClient, HeadGroup
 //

@@ -72,8 +72,8 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// heard ends a pause: the node is there again.
-func (l *link) heard() {
+// wakeUp ends the back-off, because the node is back.
+func (l *link) wakeUp() {
 	select {
 	case l.retry <- struct{}{}:
 	default:
@@ -90,10 +90,10 @@ func (l *link) serve(ctx context.Context, up func()) error {
 	}
 	a := &announcer{mesh: l.mesh, announced: make(map[uint64]*announced)}
 	// In frames of version 2 a refusal has room for its reason.
-	conn := rpc.New(nc, rpc.Options{Handler: a.order, WriteIdle: heartbeat, ReadIdle: linkIdle, Version: frame.V2})
+	conn := rpc.New(nc, rpc.Options{Handler: a.relayPhaseTwo, WriteIdle: heartbeat, ReadIdle: linkIdle, Version: frame.V2})
 	defer conn.Wait()
 	defer conn.Close(nil)
-	if err := l.introduce(dialing, conn); err != nil {
+	if err := l.handshake(dialing, conn); err != nil {
 		return err
 	}
 	l.conn.Store(conn)
@@ -106,8 +106,8 @@ func (l *link) serve(ctx context.Context, up func()) error {
 	return err
 }
 
-// introduce tells the far end whose link it is, and makes sure of who it is.
-func (l *link) introduce(ctx context.Context, conn *rpc.Conn) error {
+// handshake tells the far end whose link it is, and makes sure of who it is.
+func (l *link) handshake(ctx context.Context, conn *rpc.Conn) error {
 	hello := &protocol.RegisterTM{Identity: protocol.Identity{
 		Version: protocol.SeataVersion, ApplicationID: "qiao", Group: "qiao",
 	}}

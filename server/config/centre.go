@@ -38,8 +38,8 @@ type Place struct {
 	In map[string]string
 }
 
-// placed are the names that Place.In may have.
-var placed = map[string][]string{"nacos": {"namespace", "group"}, "apollo": {"appId", "cluster"}}
+// placeParameters are the names that Place.In may have.
+var placeParameters = map[string][]string{"nacos": {"namespace", "group"}, "apollo": {"appId", "cluster"}}
 
 // Place takes Address apart.
 func (c *Centre) Place() (Place, error) {
@@ -50,14 +50,14 @@ func (c *Centre) Place() (Place, error) {
 		return p, errors.New("config.centre has credentials; give them as config.username and config.password-file")
 	}
 	query := ""
-	if placed[system] != nil {
+	if placeParameters[system] != nil {
 		document, query, _ = strings.Cut(document, "?")
 	}
 	document, unescaped := url.PathUnescape(document)
 	values, err := url.ParseQuery(query)
 	for name := range values {
-		if p.In[name] = values.Get(name); !slices.Contains(placed[system], name) {
-			err = fmt.Errorf("%s is unknown: want %s after the question mark", name, strings.Join(placed[system], " and "))
+		if p.In[name] = values.Get(name); !slices.Contains(placeParameters[system], name) {
+			err = fmt.Errorf("%s is unknown: want %s after the question mark", name, strings.Join(placeParameters[system], " and "))
 		}
 	}
 	switch {
@@ -108,8 +108,8 @@ const (
 	AtNextStart = "at the next start"
 )
 
-// central are the settings that a centre may have. All others belong to one server, or say where secrets are.
-var central = map[string]string{
+// centreSettings are the settings that a centre may have. All others belong to one server, or say where secrets are.
+var centreSettings = map[string]string{
 	"log.level":                AtOnce,
 	"max-connections":          AtOnce,
 	"max-requests":             AtOnce,
@@ -135,7 +135,7 @@ var central = map[string]string{
 
 // FromCentre says when a change of a setting in the configuration centre takes effect: AtOnce, AtNextStart, or ""
 // for a setting that a centre cannot have.
-func FromCentre(key string) string { return central[key] }
+func FromCentre(key string) string { return centreSettings[key] }
 
 // Adopt is c with those settings of next that take effect at once.
 func (c Config) Adopt(next Config) Config {
@@ -163,14 +163,14 @@ func KeysInCentre(map[string]string) (keys []string) {
 			keys = append(keys, key.Name)
 		}
 	}
-	for setting := range central {
+	for setting := range centreSettings {
 		keys = append(keys, ownPrefix+setting)
 	}
 	return keys
 }
 
-// takeCentre reads what a configuration centre has.
-func (l *Loaded) takeCentre(place string, values map[string]string, settings []Setting) error {
+// applyCentre reads what a configuration centre has.
+func (l *Loaded) applyCentre(place string, values map[string]string, settings []Setting) error {
 	names := fileNames(settings)
 	var errs []error
 	for _, key := range sortedKeys(values) {

@@ -36,7 +36,7 @@ func TestKeysForServers(t *testing.T) {
 	for _, s := range settings {
 		known[s.Key] = true
 	}
-	for key := range central {
+	for key := range centreSettings {
 		assert.True(t, known[key], key)
 	}
 }

@@ -25,8 +25,8 @@ type fileEntry struct {
 // Seata's five.
 const maxDepth = 16
 
-// takeFile reads the YAML text of the file at path.
-func (l *Loaded) takeFile(path string, content []byte, settings []Setting) error {
+// applyFile reads the YAML text of the file at path.
+func (l *Loaded) applyFile(path string, content []byte, settings []Setting) error {
 	content, err := textfile.Decode(content)
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
@@ -166,15 +166,15 @@ func nearest(name string, candidates []string) (string, bool) {
 	}
 	best, bestEdits := "", max(2, len(name)/4)+1
 	for _, c := range candidates {
-		if n := edits(name, canonical(c)); n < bestEdits {
+		if n := editDistance(name, canonical(c)); n < bestEdits {
 			best, bestEdits = c, n
 		}
 	}
 	return best, best != ""
 }
 
-// edits is the Levenshtein distance.
-func edits(a, b string) int {
+// editDistance is the Levenshtein distance.
+func editDistance(a, b string) int {
 	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j

@@ -63,7 +63,7 @@ func Load(src Sources) (*Loaded, error) {
 			env[name] = value
 		}
 	}
-	if err := l.takeCentre(src.CentreName, src.Centre, settings); err != nil {
+	if err := l.applyCentre(src.CentreName, src.Centre, settings); err != nil {
 		return nil, err
 	}
 	file := src.File
@@ -191,7 +191,7 @@ func (l *Loaded) readFile(path string, settings []Setting) error {
 	if err != nil {
 		return fmt.Errorf("configuration file: %w", err)
 	}
-	return l.takeFile(path, content, settings)
+	return l.applyFile(path, content, settings)
 }
 
 // Origin tells who set a key: "default", or the place in a file, the environment variable or

@@ -116,7 +116,7 @@ type Coordinator struct {
 	ids    *ids
 	seed   maphash.Seed
 	lanes  [laneShards]laneShard
-	queues orderQueues
+	queues phaseTwoQueues
 	due    dueLoop
 	waits  waits
 	locks  lockWaits
@@ -133,7 +133,7 @@ type Coordinator struct {
 
 	draining atomic.Bool
 	closing  chan struct{}
-	runners  *runners
+	runners  *workerPool
 	// work counts running lanes, queries and the due-loop. None starts once
 	// stopped is set.
 	work     sync.WaitGroup

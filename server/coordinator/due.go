@@ -35,8 +35,8 @@ type dueLoop struct {
 	looked atomic.Int64
 }
 
-// trouble tells the log that the store failed here, but not each time.
-func (c *Coordinator) trouble(message string, err error, more ...any) {
+// logStoreFailure logs a failure of the store, with a rate limit.
+func (c *Coordinator) logStoreFailure(message string, err error, more ...any) {
 	if c.cfg.Leads && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrLeadLost)) {
 		return // the end of a leadership, of which the store tells
 	}
@@ -54,14 +54,14 @@ func (c *Coordinator) trouble(message string, err error, more ...any) {
 	c.cfg.Logger.Error(message, append(more, "error", err, "untold_failures", silent)...)
 }
 
-// calmAfter is how long the store must not have failed for its trouble to be over.
-const calmAfter = 5 * time.Second
+// storeRecoveredAfter is how long the store must work before it counts as recovered.
+const storeRecoveredAfter = 5 * time.Second
 
-// calm tells the log that the store's trouble is over.
-func (c *Coordinator) calm(now time.Time) {
+// logStoreRecovery logs that the store works again.
+func (c *Coordinator) logStoreRecovery(now time.Time) {
 	d := &c.due
 	d.mu.Lock()
-	over := now.Sub(d.troubled) >= calmAfter && d.alarm.End()
+	over := now.Sub(d.troubled) >= storeRecoveredAfter && d.alarm.End()
 	silent := d.silent
 	if over {
 		d.silent = 0
@@ -129,7 +129,7 @@ func (c *Coordinator) runDueLoop() {
 			return
 		case <-ticker.C:
 			if err := c.Poll(context.Background()); err != nil {
-				c.trouble("cannot list the transactions that are due; trying again", err)
+				c.logStoreFailure("cannot list the transactions that are due; trying again", err)
 			}
 		}
 	}
@@ -144,7 +144,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	now := c.nowMillis()
 	c.answerOverdue(now)
 	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2) // half of them a little early, not all late
-	c.tell()
+	c.logConditions()
 	d := &c.due
 	if now < d.looked.Load()-setBackMillis {
 		if err := c.Resume(ctx); err != nil {
@@ -168,21 +168,21 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.calm(c.cfg.Clock())
+	c.logStoreRecovery(c.cfg.Clock())
 	for _, x := range due {
 		c.tick(x, false)
 	}
 	return nil
 }
 
-// tell writes to the log what lasts.
-func (c *Coordinator) tell() {
+// logConditions logs the lasting conditions.
+func (c *Coordinator) logConditions() {
 	now := c.cfg.Clock()
-	c.waits.tell(now, elsewhere(c.cfg.Current.Load()), c.cfg.Logger)
+	c.waits.logSummary(now, takenOverAfter(c.cfg.Current.Load()), c.cfg.Logger)
 	c.inherit()
 	c.checkParked(now)
-	c.tellParked(now)
-	c.late.tell(now, c.stats.begun.Load(), c.cfg.Logger)
+	c.logParked(now)
+	c.late.logSummary(now, c.stats.begun.Load(), c.cfg.Logger)
 }
 
 // tick submits a Tick unless one is under way.
@@ -200,14 +200,14 @@ func (c *Coordinator) tick(x string, forced bool) {
 		delete(d.ticking, x)
 		d.mu.Unlock()
 		if err != nil && !errors.Is(err, storage.ErrDamaged) {
-			c.trouble("a transaction that is due could not be continued; trying again", err, "xid", x)
+			c.logStoreFailure("a transaction that is due could not be continued; trying again", err, "xid", x)
 		}
 	})
 }
 
-// hurry has callers who wait for the first round of phase two told with the next Poll how
-// things stand: the store did not take what the round brought, and it comes again late.
-func (c *Coordinator) hurry(x string) {
+// expireWaiters makes the next Poll send the current status to callers that wait for the first round of phase two: the
+// store did not accept the round's results, and the retry comes late.
+func (c *Coordinator) expireWaiters(x string) {
 	s := c.shard(x)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -236,7 +236,7 @@ func (c *Coordinator) answerOverdue(now int64) {
 				}
 			}
 			l.waiters = slices.DeleteFunc(l.waiters, late)
-			s.rest(l)
+			s.markIdle(l)
 		}
 		s.mu.Unlock()
 	}
@@ -253,11 +253,11 @@ func (c *Coordinator) answerStatus(ctx context.Context, x string, waiters []wait
 	for _, w := range waiters {
 		switch {
 		case err == nil:
-			w.from.told(txn.Reply{Status: txn.Status(&s)}, nil)
+			w.from.onReply(txn.Reply{Status: txn.Status(&s)}, nil)
 		case c.cfg.Leads:
-			w.from.told(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err)) // only its text, as the error itself may say that nothing was done
+			w.from.onReply(txn.Reply{}, fmt.Errorf("%w: %v", errDecided, err)) // only its text, as the error itself may say that nothing was done
 		default:
-			w.from.told(txn.Reply{Status: w.decided}, nil)
+			w.from.onReply(txn.Reply{Status: w.decided}, nil)
 		}
 	}
 }

@@ -90,7 +90,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 		c.reportBranch(from, m, reply)
 	case *protocol.GlobalLockQuery:
 		if head[protocol.HeadTables] != "" {
-			c.apart(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
+			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
 			break
 		}
 		c.query(func(context.Context) { c.lockQuery(from.Qiao, m, head, reply) })
@@ -111,15 +111,15 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, reply Replier)
 		return
 	}
 	id := c.ids.next()
-	b := &beginning{c: c, qiao: from.Qiao, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
+	b := &beginRequest{c: c, qiao: from.Qiao, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 		Name: m.Name, TimeoutMillis: m.TimeoutMillis,
 	}}
-	c.ask(b.event.XID, &b.event, b)
+	c.enqueue(b.event.XID, &b.event, b)
 }
 
-// beginning is a request to begin a transaction, until it is answered.
-type beginning struct {
+// beginRequest is a request to begin a transaction, until it is answered.
+type beginRequest struct {
 	c     *Coordinator
 	event txn.Begin
 	qiao  bool
@@ -127,7 +127,7 @@ type beginning struct {
 	reply Replier
 }
 
-func (b *beginning) told(r txn.Reply, err error) {
+func (b *beginRequest) onReply(r txn.Reply, err error) {
 	c := b.c
 	c.stats.begins.add(c.cfg.Clock().Sub(b.asked))
 	result := &protocol.GlobalBeginResult{TxResult: c.head(r, err, protocol.ExceptionBeginFailed)}
@@ -162,7 +162,7 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, head map
 		refused = c.locks.refusal(m.XID)
 	}
 	c.submit(m.XID, txn.Rollback{Only: from.decides(), Late: head[protocol.HeadLate] != ""}, func(r txn.Reply, err error) {
-		result := &protocol.GlobalRollbackResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: known(qiao, r.Status)}
+		result := &protocol.GlobalRollbackResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
 		if err != nil || r.Refused != nil {
 			// UnKnown is the status Java neither reports as done nor as failed.
 			result.Status = protocol.StatusUnKnown
@@ -178,13 +178,13 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, head map
 func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, reply Replier) {
 	qiao := from.Qiao
 	c.submit(m.XID, txn.SagaReport{Status: m.Status, Only: from.decides()}, func(r txn.Reply, err error) {
-		reply(&protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: known(qiao, r.Status)}, c.failure(qiao, err))
+		reply(&protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}, c.failure(qiao, err))
 	})
 }
 
-// known is a status that a client knows: those of stopped retries are younger than most of
+// compatibleStatus is a status that a client knows: those of stopped retries are younger than most of
 // Seata's clients, which cannot read an answer with them.
-func known(qiao bool, s protocol.GlobalStatus) protocol.GlobalStatus {
+func compatibleStatus(qiao bool, s protocol.GlobalStatus) protocol.GlobalStatus {
 	switch {
 	case !qiao && s == protocol.StatusStopCommitOrCommitRetry:
 		return protocol.StatusCommitRetrying
@@ -218,12 +218,12 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, head map
 
 func (r *registration) try() {
 	r.event.ID = r.c.ids.next()
-	r.c.ask(r.XID, &r.event, r)
+	r.c.enqueue(r.XID, &r.event, r)
 }
 
-func (r *registration) told(answer txn.Reply, err error) {
+func (r *registration) onReply(answer txn.Reply, err error) {
 	if held := lockHeld(err); held != nil {
-		r.met(held)
+		r.onConflict(held)
 		return
 	}
 	result := &protocol.BranchRegisterResult{TxResult: r.c.head(answer, err, protocol.ExceptionBranchRegisterFailed), BranchID: answer.BranchID}
@@ -268,11 +268,11 @@ func (c *Coordinator) query(read func(context.Context)) {
 		read(context.Background())
 		return
 	}
-	c.apart(read)
+	c.runAsync(read)
 }
 
-// apart runs a request off the caller's goroutine, unless the coordinator is closed.
-func (c *Coordinator) apart(read func(context.Context)) {
+// runAsync runs a request off the caller's goroutine, unless the coordinator is closed.
+func (c *Coordinator) runAsync(read func(context.Context)) {
 	ctx := context.Background()
 	if !c.enter() {
 		read(ctx)
@@ -285,10 +285,10 @@ func (c *Coordinator) apart(read func(context.Context)) {
 }
 
 func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.GlobalStatusRequest, reply Replier) {
-	s, err := c.look(ctx, m.XID)
+	s, err := c.currentState(ctx, m.XID)
 	result := &protocol.GlobalStatusResult{TxResult: c.head(txn.Reply{}, err, protocol.ExceptionFailedStore)}
 	if err == nil {
-		result.Status = known(qiao, txn.Status(&s))
+		result.Status = compatibleStatus(qiao, txn.Status(&s))
 	}
 	reply(result, c.failure(qiao, err))
 }
@@ -312,7 +312,7 @@ func (q *lockQuestion) try() {
 		err = q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows) // whoever releases a lock may ask again
 	}
 	if held := lockHeld(err); held != nil {
-		q.met(held)
+		q.onConflict(held)
 		return
 	}
 	q.reply(&protocol.GlobalLockQueryResult{

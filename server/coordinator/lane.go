@@ -15,19 +15,19 @@ import (
 // laneShards spreads the lanes over this many locks.
 const laneShards = 64
 
-// maxResting caps the lanes of a shard that only remember a state.
-const maxResting = 64
+// maxIdleLanes caps the lanes of a shard that only remember a state.
+const maxIdleLanes = 64
 
 type laneShard struct {
 	mu    sync.Mutex
 	lanes map[string]*lane
-	// resting counts the lanes that rest.
-	resting int
+	// idle counts the idle lanes.
+	idle int
 }
 
 // lane is the queue of one transaction. It exists while the transaction has
 // events waiting or callers who wait for phase two; one run serves it at a time,
-// so within a node a transaction's decisions never race. After that it may rest,
+// so within a node a transaction's decisions never race. After that it may stay idle,
 // and remember the state for the next event.
 type lane struct {
 	c       *Coordinator
@@ -35,7 +35,7 @@ type lane struct {
 	xid     string
 	queue   []call
 	running bool
-	resting bool
+	idle    bool
 	waiters []waiter
 	// begun is what the transaction began as, while nobody waits for its begin and that is not durable. Until then
 	// the lane stays.
@@ -44,25 +44,25 @@ type lane struct {
 	run run
 }
 
-// call is one event with its sender.
+// call is an event with the handler of its reply.
 type call struct {
 	event txn.Event
-	from  sender
+	from  replyHandler
 }
 
-// sender is told the reply to its event, or the error that kept that from being decided.
-type sender interface {
-	told(txn.Reply, error)
+// replyHandler receives the reply to an event, or the error that prevented a decision.
+type replyHandler interface {
+	onReply(txn.Reply, error)
 }
 
-// teller is a function as a sender.
-type teller func(txn.Reply, error)
+// replyFunc adapts a function to replyHandler.
+type replyFunc func(txn.Reply, error)
 
-func (f teller) told(r txn.Reply, err error) { f(r, err) }
+func (f replyFunc) onReply(r txn.Reply, err error) { f(r, err) }
 
 // waiter is a caller who waits for the first round of phase two.
 type waiter struct {
-	from  sender
+	from  replyHandler
 	until int64
 	// decided is the status that the decision led to.
 	decided protocol.GlobalStatus
@@ -79,14 +79,13 @@ func (c *Coordinator) newLane() any {
 	return l
 }
 
-// submit is ask for a sender that is a function.
+// submit is enqueue with a callback.
 func (c *Coordinator) submit(x string, e txn.Event, done func(txn.Reply, error)) {
-	c.ask(x, e, teller(done))
+	c.enqueue(x, e, replyFunc(done))
 }
 
-// ask queues an event for the transaction, and has the lane served here and now as
-// far as nothing has to be waited for.
-func (c *Coordinator) ask(x string, e txn.Event, from sender) {
+// enqueue queues an event for the transaction, and runs the lane on this goroutine until it would block.
+func (c *Coordinator) enqueue(x string, e txn.Event, from replyHandler) {
 	s := c.shard(x)
 	s.mu.Lock()
 	l := s.lanes[x]
@@ -98,7 +97,7 @@ func (c *Coordinator) ask(x string, e txn.Event, from sender) {
 	l.queue = append(l.queue, call{event: e, from: from})
 	start := !l.running
 	l.running = true
-	s.wake(l)
+	s.markActive(l)
 	entered := start && c.enter()
 	if entered {
 		l.pick()
@@ -138,44 +137,44 @@ func (l *lane) take() bool {
 		r.state = nil
 	}
 	r.remembered = r.state != nil
-	s.rest(l)
+	s.markIdle(l)
 	return false
 }
 
-// rest is for a lane that nothing runs: it goes, unless callers wait in it, its begin is under way or it
-// knows the state of a transaction that goes on. The lock is held.
-func (s *laneShard) rest(l *lane) {
+// markIdle handles a lane that has stopped running. It is dropped, unless callers wait in it, its begin is not yet
+// durable, or it caches the state of a live transaction. The lock is held.
+func (s *laneShard) markIdle(l *lane) {
 	switch {
-	case l.running || l.resting || len(l.waiters) > 0 || l.begun.Load() != nil:
+	case l.running || l.idle || len(l.waiters) > 0 || l.begun.Load() != nil:
 	case l.run.state == nil:
 		s.drop(l)
 	default:
-		l.resting = true
-		if s.resting++; s.resting > maxResting {
-			s.drop(s.anyResting())
+		l.idle = true
+		if s.idle++; s.idle > maxIdleLanes {
+			s.drop(s.anyIdle())
 		}
 	}
 }
 
-// wake is for a lane that has something to do again. The lock is held.
-func (s *laneShard) wake(l *lane) {
-	if l.resting {
-		l.resting = false
-		s.resting--
+// markActive is for a lane that has something to do again. The lock is held.
+func (s *laneShard) markActive(l *lane) {
+	if l.idle {
+		l.idle = false
+		s.idle--
 	}
 }
 
 // drop forgets a lane. The lock is held.
 func (s *laneShard) drop(l *lane) {
-	s.wake(l)
+	s.markActive(l)
 	delete(s.lanes, l.xid)
-	l.retire()
+	l.recycle()
 }
 
-// anyResting returns some lane that rests: the map chooses. The lock is held.
-func (s *laneShard) anyResting() *lane {
+// anyIdle returns some idle lane: the map chooses. The lock is held.
+func (s *laneShard) anyIdle() *lane {
 	for _, l := range s.lanes {
-		if l.resting {
+		if l.idle {
 			return l
 		}
 	}
@@ -185,8 +184,8 @@ func (s *laneShard) anyResting() *lane {
 // keptCalls bounds what a lane keeps for its next transaction.
 const keptCalls = 64
 
-// retire keeps a lane that nobody knows any more for another transaction.
-func (l *lane) retire() {
+// recycle returns an unreferenced lane to the pool.
+func (l *lane) recycle() {
 	if cap(l.run.calls)+cap(l.queue) > keptCalls {
 		return
 	}
@@ -209,7 +208,7 @@ func (s *laneShard) abandon(x string) {
 	}
 	fail(l.queue, errStopped)
 	for _, w := range l.waiters {
-		w.from.told(txn.Reply{}, errDecided)
+		w.from.onReply(txn.Reply{}, errDecided)
 	}
 }
 
@@ -238,7 +237,7 @@ func (l *lane) settle(status protocol.GlobalStatus) {
 	l.waiters = nil
 	l.shard.mu.Unlock()
 	for _, w := range waiters {
-		w.from.told(txn.Reply{Status: status}, nil)
+		w.from.onReply(txn.Reply{Status: status}, nil)
 	}
 }
 
@@ -249,7 +248,7 @@ func (l *lane) ended(e txn.Ended) {
 		c.parked.remove(x)
 	} else {
 		c.parked.add(x, e.Evidence)
-		c.parked.told(c.cfg.Clock())
+		c.parked.markLogged(c.cfg.Clock())
 		c.cfg.Logger.Error("global transaction waits for an operator",
 			"xid", x, "status", e.Status.String(), "reason", txn.Reason(e.Evidence), "see", "qiao tx show "+x)
 	}
@@ -264,7 +263,7 @@ func (c *Coordinator) busy() bool {
 	for i := range c.lanes {
 		s := &c.lanes[i]
 		s.mu.Lock()
-		n := len(s.lanes) - s.resting
+		n := len(s.lanes) - s.idle
 		s.mu.Unlock()
 		if n > 0 {
 			return true

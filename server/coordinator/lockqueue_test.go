@@ -148,7 +148,7 @@ func TestALockQueryKeepsItsPlace(t *testing.T) {
 					require.Zero(t, next.times())
 					b.ask(ours, commitOf(x))
 				} else {
-					time.Sleep(asksAgain + 100*time.Millisecond) // in the bubble's time
+					time.Sleep(lockRetryWindow + 100*time.Millisecond) // in the bubble's time
 					synctest.Wait()
 				}
 				require.Equal(t, protocol.ResultSuccess, next.message().(*protocol.BranchRegisterResult).Code, y)

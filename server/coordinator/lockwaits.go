@@ -17,10 +17,10 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// asksAgain is within what time a caller that met a lock asks for it again, if it has not
+// lockRetryWindow is within what time a caller that met a lock asks for it again, if it has not
 // given up. Java's clients do so every 10 ms, ours after at most 100 ms and the time that
 // their statement takes.
-const asksAgain = 250 * time.Millisecond
+const lockRetryWindow = 250 * time.Millisecond
 
 // lockWaits knows which global transactions wait for each other's row locks, as far as
 // they ask this node, and keeps the requests that may wait here.
@@ -47,8 +47,8 @@ type refusal struct {
 	at       int64 // Unix milliseconds
 }
 
-// refusalsLive bounds that time, for transactions that are decided elsewhere.
-const refusalsLive = time.Minute
+// refusalTTL bounds that time, for transactions that are decided elsewhere.
+const refusalTTL = time.Minute
 
 // lockRequest is a request for the locks of rows, or whether they are free.
 type lockRequest struct {
@@ -61,11 +61,11 @@ type lockRequest struct {
 	holds bool
 	// queued: the request has its place in the queue.
 	queued bool
-	asker  asker
+	asker  lockRequester
 }
 
-// asker is who made a lockRequest.
-type asker interface {
+// lockRequester is who made a lockRequest.
+type lockRequester interface {
 	// try has the request carried out once.
 	try()
 	// refuse answers that the locks are held. deadlock is a text if there is one.
@@ -124,8 +124,8 @@ func (r *lockRequest) enqueue(rows []storage.RowKey) []*lockqueue.Waiter {
 	return r.c.locks.queue.Add(&r.Waiter)
 }
 
-// met is for a request that met a lock: it is kept, or answered.
-func (r *lockRequest) met(held *storage.LockHeld) {
+// onConflict queues or answers a request that hit a lock.
+func (r *lockRequest) onConflict(held *storage.LockHeld) {
 	l, now := &r.c.locks, r.c.nowMillis()
 	l.mu.Lock()
 	cycle := l.waits(r, held, now)
@@ -166,7 +166,7 @@ func (r *lockRequest) found(free bool) {
 	r.leave(func(q *lockqueue.Queue) []*lockqueue.Waiter {
 		switch {
 		case free && r.queued && r.XID != "":
-			q.Call(&r.Waiter, r.c.nowMillis()+asksAgain.Milliseconds())
+			q.Call(&r.Waiter, r.c.nowMillis()+lockRetryWindow.Milliseconds())
 			return nil
 		case free: // a SELECT … FOR UPDATE has run again, and registers nothing
 			return append(q.Remove(&r.Waiter), q.Done(r.XID)...)
@@ -227,7 +227,7 @@ func (w *lockWaits) waits(r *lockRequest, held *storage.LockHeld, now int64) str
 	}
 	until := r.Until
 	if r.polls {
-		until = now + asksAgain.Milliseconds()
+		until = now + lockRetryWindow.Milliseconds()
 	}
 	cycle := w.graph.Add(deadlock.Wait{Waiter: r.XID, Holder: held.Holder.XID, Row: rowText(held.Key), Key: string(held.Key)}, now, until)
 	if cycle == nil {
@@ -268,7 +268,7 @@ func (w *lockWaits) expire(now int64) {
 	for _, one := range expired {
 		one.Until = 0
 	}
-	maps.DeleteFunc(w.refusals, func(_ string, r refusal) bool { return r.at < now-refusalsLive.Milliseconds() })
+	maps.DeleteFunc(w.refusals, func(_ string, r refusal) bool { return r.at < now-refusalTTL.Milliseconds() })
 	w.unlock()
 	try(expired)
 	try(next)

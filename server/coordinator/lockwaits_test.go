@@ -87,7 +87,7 @@ func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 	}{
 		"it said that it would not wait": {head: map[string]string{protocol.HeadWait: "0"}},
 		"its time is up":                 {head: map[string]string{protocol.HeadWait: "100"}, later: 200 * time.Millisecond},
-		"it has not asked again":         {later: asksAgain},
+		"it has not asked again":         {later: lockRetryWindow},
 		"it rolls back":                  {end: func(b *bench, one string) { b.ask(java, rollbackOf(one)) }},
 	} {
 		t.Run(name, func(t *testing.T) {

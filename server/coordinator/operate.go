@@ -42,7 +42,7 @@ func (c *Coordinator) Act(x string, a operator.Action, from string, done func(er
 		done(err)
 		return
 	}
-	c.apart(func(ctx context.Context) {
+	c.runAsync(func(ctx context.Context) {
 		e := txn.Operate{Ask: asks[a.Kind], Branch: a.Branch, Seen: a.Revision}
 		outdated, err := c.outdatedRecords(ctx)
 		if err == nil && a.Kind == operator.Resolve {

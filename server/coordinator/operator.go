@@ -50,8 +50,8 @@ func (p *parked) add(x, reason string) {
 	}
 }
 
-// told is for a transaction of which the log has just had a line of its own.
-func (p *parked) told(now time.Time) {
+// markLogged is for a transaction of which the log has just had a line of its own.
+func (p *parked) markLogged(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.alarm.Ring(now)
@@ -125,7 +125,7 @@ func (c *Coordinator) inherit() {
 	if !begins {
 		return
 	}
-	c.apart(func(ctx context.Context) {
+	c.runAsync(func(ctx context.Context) {
 		err := c.cfg.Store.Scan(ctx, 0, func(s storage.State) bool { p.found(&s); return true })
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -136,9 +136,9 @@ func (c *Coordinator) inherit() {
 	})
 }
 
-// tellParked writes to the log that transactions wait for an operator, and that none does
+// logParked writes to the log that transactions wait for an operator, and that none does
 // any more.
-func (c *Coordinator) tellParked(now time.Time) {
+func (c *Coordinator) logParked(now time.Time) {
 	p := &c.parked
 	p.mu.Lock()
 	defer p.mu.Unlock()

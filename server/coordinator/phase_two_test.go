@@ -358,7 +358,7 @@ func TestJudge(t *testing.T) {
 		{"another branch", false, &protocol.BranchCommitResult{BranchOutcome: outcome("x:1:2", 4, protocol.BranchPhaseTwoCommitted)}, nil, protocol.BranchUnknown, "branch 4"},
 		{"another transaction", false, &protocol.BranchCommitResult{BranchOutcome: outcome("x:1:9", 3, protocol.BranchPhaseTwoCommitted)}, nil, protocol.BranchUnknown, "x:1:9"},
 	} {
-		a := judge(order, c.rollback, c.m, c.err)
+		a := classifyResponse(order, c.rollback, c.m, c.err)
 		assert.EqualValues(t, 3, a.BranchID, c.name)
 		assert.Equal(t, c.status, a.Status, c.name)
 		assert.Contains(t, a.Reason, c.reason, c.name)
@@ -471,7 +471,7 @@ func TestOnlyOverdueCallersAreAnswered(t *testing.T) {
 		s.mu.Lock()
 		l := s.lanes[xid]
 		s.mu.Unlock()
-		l.await(call{from: teller(func(r txn.Reply, err error) {
+		l.await(call{from: replyFunc(func(r txn.Reply, err error) {
 			second.take(&protocol.GlobalCommitResult{Status: r.Status}, nil)
 		})})
 		time.Sleep(1500 * time.Millisecond)

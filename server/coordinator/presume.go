@@ -34,12 +34,12 @@ func (l *lane) beginEnded(error) {
 	defer s.mu.Unlock()
 	l.begun.Store(nil)
 	if s.lanes[l.xid] == l { // else the coordinator has closed
-		s.rest(l)
+		s.markIdle(l)
 	}
 }
 
-// look returns a transaction as it stands, even if it has begun a moment ago.
-func (c *Coordinator) look(ctx context.Context, x string) (storage.State, error) {
+// currentState returns a transaction as it stands, even if it has begun a moment ago.
+func (c *Coordinator) currentState(ctx context.Context, x string) (storage.State, error) {
 	var begun *storage.State
 	if c.queue != nil {
 		s := c.shard(x)

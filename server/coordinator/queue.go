@@ -16,10 +16,10 @@ var (
 	errQueuedTooLong = errors.New("the resource manager did not get to this order in time")
 )
 
-// orderQueues keeps a slow resource manager's orders from those of others: each
+// phaseTwoQueues keeps a slow resource manager's orders from those of others: each
 // resource of each client has a queue of its own, with a bounded number of
 // orders in flight.
-type orderQueues struct {
+type phaseTwoQueues struct {
 	cfg Config
 	mu  sync.Mutex
 	// queues holds those with orders in flight.
@@ -31,25 +31,25 @@ type queueKey struct{ resource, client string }
 type orderQueue struct {
 	key      queueKey
 	inFlight int
-	waiting  []queuedOrder
+	waiting  []queuedRequest
 }
 
-// queuedOrder is an order with the round that its answer belongs to.
-type queuedOrder struct {
+// queuedRequest is an order with the round that its answer belongs to.
+type queuedRequest struct {
 	order *txn.Order
 	round *round
 	queue *orderQueue
 	since time.Time
 }
 
-func (q *orderQueues) init(cfg Config) {
+func (q *phaseTwoQueues) init(cfg Config) {
 	q.cfg = cfg
 	q.queues = make(map[queueKey]*orderQueue)
 }
 
 // send gives the order now, or when earlier ones have been answered. The round is
 // told the answer once.
-func (q *orderQueues) send(o *txn.Order, r *round) {
+func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	key := queueKey{o.ResourceID, o.ClientID}
 	q.mu.Lock()
 	oq := q.queues[key]
@@ -57,12 +57,12 @@ func (q *orderQueues) send(o *txn.Order, r *round) {
 		oq = &orderQueue{key: key}
 		q.queues[key] = oq
 	}
-	order := queuedOrder{order: o, round: r, queue: oq}
+	order := queuedRequest{order: o, round: r, queue: oq}
 	switch {
 	case oq.inFlight < q.cfg.OrdersInFlight:
 		oq.inFlight++
 		q.mu.Unlock()
-		q.give(order)
+		q.dispatch(order)
 	case len(oq.waiting) < q.cfg.OrdersQueued:
 		order.since = q.cfg.Clock()
 		oq.waiting = append(oq.waiting, order)
@@ -73,8 +73,8 @@ func (q *orderQueues) send(o *txn.Order, r *round) {
 	}
 }
 
-// give hands an order that has its place to the dispatcher.
-func (q *orderQueues) give(order queuedOrder) {
+// dispatch hands an order that has its place to the dispatcher.
+func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 	o, r := order.order, order.round
 	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.AnyApplication, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
 		func(m protocol.Message, err error) {
@@ -84,52 +84,52 @@ func (q *orderQueues) give(order queuedOrder) {
 }
 
 // release hands the place of an answered order to the next that still counts.
-func (q *orderQueues) release(oq *orderQueue) {
+func (q *phaseTwoQueues) release(oq *orderQueue) {
 	q.mu.Lock()
 	if len(oq.waiting) == 0 {
-		q.vacate(oq)
+		q.releaseSlot(oq)
 		q.mu.Unlock()
 		return
 	}
-	oldest := q.cfg.Clock().Add(-q.patience())
+	oldest := q.cfg.Clock().Add(-q.maxQueueTime())
 	n := 0
 	for n < len(oq.waiting) && oq.waiting[n].since.Before(oldest) {
 		n++
 	}
 	expired := oq.waiting[:n:n]
 	oq.waiting = oq.waiting[n:]
-	var next *queuedOrder
+	var next *queuedRequest
 	if len(oq.waiting) > 0 {
 		next = &oq.waiting[0]
 		oq.waiting = oq.waiting[1:]
 	} else {
-		q.vacate(oq)
+		q.releaseSlot(oq)
 	}
 	q.mu.Unlock()
 	for _, order := range expired {
 		order.round.end(order.order, nil, errQueuedTooLong)
 	}
 	if next != nil {
-		q.give(*next)
+		q.dispatch(*next)
 	}
 }
 
-// vacate gives up a place that no order waits for. The caller holds mu.
-func (q *orderQueues) vacate(oq *orderQueue) {
+// releaseSlot gives up a place that no order waits for. The caller holds mu.
+func (q *phaseTwoQueues) releaseSlot(oq *orderQueue) {
 	if oq.inFlight--; oq.inFlight == 0 {
 		delete(q.queues, oq.key)
 	}
 }
 
-// patience is how long an order may wait so that its answer still comes before
+// maxQueueTime is how long an order may wait so that its answer still comes before
 // the due-loop gives it again.
-func (q *orderQueues) patience() time.Duration {
+func (q *phaseTwoQueues) maxQueueTime() time.Duration {
 	round := time.Duration(q.cfg.Current.Load().AnswerMillis) * time.Millisecond
 	return max(round-q.cfg.AnswerTimeout-time.Second, time.Second)
 }
 
 // waiting counts the orders that are queued, not in flight.
-func (q *orderQueues) waiting() int {
+func (q *phaseTwoQueues) waiting() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n := 0

@@ -71,13 +71,13 @@ func TestWhatAFailureLeavesIsAskedFor(t *testing.T) {
 // asked for.
 func TestLanesThatRestAreBounded(t *testing.T) {
 	soleBench(t, func(t *testing.T, b *bench) {
-		xids := make([]string, 3*laneShards*maxResting/2)
+		xids := make([]string, 3*laneShards*maxIdleLanes/2)
 		for i := range xids {
 			xids[i] = b.begin(time.Minute)
 		}
 		remembered := b.lanes()
-		require.LessOrEqual(t, remembered, laneShards*maxResting)
-		require.Greater(t, remembered, laneShards*maxResting/2)
+		require.LessOrEqual(t, remembered, laneShards*maxIdleLanes)
+		require.Greater(t, remembered, laneShards*maxIdleLanes/2)
 		require.False(t, b.c.busy(), "who only remembers keeps nobody from stopping")
 		for _, xid := range xids {
 			r := b.ask(java, commitOf(xid)).message().(*protocol.GlobalCommitResult)

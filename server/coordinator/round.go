@@ -25,7 +25,7 @@ func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 	r := &round{c: c, xid: x, outstanding: len(s.Orders), answers: txn.Answers{Rollback: s.Rollback, Answers: make([]txn.Answer, 0, len(s.Orders))}}
 	c.stats.orders.Add(uint64(len(s.Orders)))
 	for i := range s.Orders {
-		c.waits.ordered(s.Orders[i].ResourceID, x)
+		c.waits.markSent(s.Orders[i].ResourceID, x)
 		c.queues.send(&s.Orders[i], r)
 	}
 	return &r.answers
@@ -33,7 +33,7 @@ func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 
 // end takes what came back for an order.
 func (r *round) end(o *txn.Order, m protocol.Message, err error) {
-	a, c := judge(o, r.answers.Rollback, m, err), r.c
+	a, c := classifyResponse(o, r.answers.Rollback, m, err), r.c
 	if isDone(a.Status) {
 		c.waits.remove(o.ResourceID, r.xid)
 	} else {
@@ -62,19 +62,19 @@ func (r *round) answered(a txn.Answer) {
 	complete := r.outstanding == 0
 	r.mu.Unlock()
 	if complete {
-		r.c.ask(r.xid, &r.answers, r)
+		r.c.enqueue(r.xid, &r.answers, r)
 	}
 }
 
-func (r *round) told(_ txn.Reply, err error) {
+func (r *round) onReply(_ txn.Reply, err error) {
 	if err != nil {
-		r.c.hurry(r.xid)
+		r.c.expireWaiters(r.xid)
 	}
 }
 
-// judge reads what came back for an order. Whatever is not its answer counts as
+// classifyResponse reads what came back for an order. Whatever is not its answer counts as
 // none, with the reason.
-func judge(o *txn.Order, rollback bool, m protocol.Message, err error) txn.Answer {
+func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error) txn.Answer {
 	a := txn.Answer{BranchID: o.BranchID}
 	if err != nil {
 		a.Reason = err.Error()

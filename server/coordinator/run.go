@@ -146,11 +146,11 @@ func (l *lane) outcome(err error) bool {
 		if r.moves++; r.moves < maxMoves {
 			return false
 		}
-		fail(r.calls, l.doubted(fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)))
+		fail(r.calls, l.callerError(fmt.Errorf("%s changed %d times while this request was being decided: %w", l.xid, maxMoves, storage.ErrUnavailable)))
 	case len(r.calls) > 1 && isConflict(err):
 		r.apart = append(r.apart, r.calls...)
 	default:
-		fail(r.calls, l.doubted(err))
+		fail(r.calls, l.callerError(err))
 		if !isConflict(err) {
 			r.state = nil
 		}
@@ -158,9 +158,9 @@ func (l *lane) outcome(err error) bool {
 	return true
 }
 
-// doubted is an error as the calls are told it. When the transaction has moved while they were being decided, they may have
-// moved it themselves (see storage.Store.Submit), so they must not hear that nothing was done.
-func (l *lane) doubted(err error) error {
+// callerError returns the error that the calls get. When the transaction has moved while they were being decided, they
+// may have moved it themselves (see storage.Store.Submit), so they must not hear that nothing was done.
+func (l *lane) callerError(err error) error {
 	if l.run.moves > 0 && l.c.queue == nil && (errors.Is(err, storage.ErrUnavailable) || errors.Is(err, storage.ErrClosed)) {
 		return fmt.Errorf("%w: %v", storage.ErrUnknown, err) // only its text, as the error itself says so
 	}
@@ -205,7 +205,7 @@ func (l *lane) load() error {
 	if l.hasToLoad() {
 		var err error
 		if r.loaded, err = l.c.loadAfter(context.Background(), l.xid, l.begun.Load()); err != nil {
-			return fmt.Errorf("load %s: %w", l.xid, l.doubted(err))
+			return fmt.Errorf("load %s: %w", l.xid, l.callerError(err))
 		}
 	}
 	r.loaded.XID = l.xid
@@ -296,7 +296,7 @@ func (l *lane) release() {
 			case txn.Settled:
 				l.settle(e.Status)
 			case txn.Send:
-				l.order(e, f.at)
+				l.sendPhaseTwo(e, f.at)
 			case txn.Decided:
 				l.c.locks.decided(l.xid, e.Status)
 				moved = true
@@ -330,10 +330,10 @@ func (l *lane) release() {
 	}
 }
 
-// order gives the orders that were decided at a moment, unless this node has
+// sendPhaseTwo gives the orders that were decided at a moment, unless this node has
 // stood still for so long since that the due-loop, here or on another node,
 // gives them again: what was decided may have moved on.
-func (l *lane) order(s txn.Send, decidedAt int64) {
+func (l *lane) sendPhaseTwo(s txn.Send, decidedAt int64) {
 	c := l.c
 	if c.nowMillis()-decidedAt > c.cfg.Current.Load().AnswerMillis {
 		c.stats.withheld.Add(uint64(len(s.Orders)))
@@ -342,7 +342,7 @@ func (l *lane) order(s txn.Send, decidedAt int64) {
 	l.run.expected = c.dispatch(l.xid, s)
 }
 
-func (one call) answer(r txn.Reply, err error) { one.from.told(r, err) }
+func (one call) answer(r txn.Reply, err error) { one.from.onReply(r, err) }
 
 func fail(calls []call, err error) {
 	for _, one := range calls {

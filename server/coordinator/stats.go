@@ -60,7 +60,7 @@ type counters struct {
 	branches, conflicts, refused                   atomic.Uint64
 	batches, moved, orders, unanswered, withheld   atomic.Uint64
 	found                                          atomic.Uint64
-	begins                                         timing
+	begins                                         histogram
 }
 
 // decided counts the decision of an undecided transaction.

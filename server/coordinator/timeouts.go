@@ -68,8 +68,8 @@ func (t *timeOuts) add(s *storage.State) {
 	t.last = *s
 }
 
-// tell writes to the log that there were some.
-func (t *timeOuts) tell(now time.Time, begun uint64, log *slog.Logger) {
+// logSummary writes to the log that there were some.
+func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if n := len(t.lately); n == 0 || now.Sub(t.lately[n-1].at) >= lateEvery {

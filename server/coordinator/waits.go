@@ -25,7 +25,7 @@ type waits struct {
 // wait is what waits for one resource.
 type wait struct {
 	// xids are the transactions.
-	xids  map[string]waitingOne
+	xids  map[string]waitingTransaction
 	since time.Time
 	// xid, client and reason are those of the last attempt.
 	xid, client, reason string
@@ -34,8 +34,8 @@ type wait struct {
 	swept time.Time
 }
 
-// waitingOne is a transaction that waits for a resource.
-type waitingOne struct {
+// waitingTransaction is a transaction that waits for a resource.
+type waitingTransaction struct {
 	// client registered the branch.
 	client string
 	// again: it is tried again already, or will be.
@@ -48,9 +48,9 @@ type waitingOne struct {
 // their due time.
 const maxWaiting = 100_000
 
-// elsewhere is how long after its last failure a transaction is not this server's any more: it would have been tried again a few
+// takenOverAfter is how long after its last failure a transaction is not this server's any more: it would have been tried again a few
 // times, so another server of the store has taken it over, and has perhaps ended it.
-func elsewhere(m *txn.Machine) time.Duration {
+func takenOverAfter(m *txn.Machine) time.Duration {
 	return 4 * time.Duration(m.RetryMaxMillis+m.AnswerMillis) * time.Millisecond
 }
 
@@ -61,7 +61,7 @@ func (w *waits) add(now time.Time, resource, x, client, reason string) {
 	defer w.mu.Unlock()
 	of := w.resources[resource]
 	if of == nil {
-		of = &wait{xids: make(map[string]waitingOne)}
+		of = &wait{xids: make(map[string]waitingTransaction)}
 		w.resources[resource] = of
 	}
 	if len(of.xids) == 0 {
@@ -69,13 +69,13 @@ func (w *waits) add(now time.Time, resource, x, client, reason string) {
 	}
 	of.xid, of.client, of.reason = x, client, reason
 	if _, known := of.xids[x]; known || len(of.xids) < maxWaiting {
-		of.xids[x] = waitingOne{client: client, failed: now}
+		of.xids[x] = waitingTransaction{client: client, failed: now}
 	}
 }
 
-// ordered is for a transaction whose order to a resource leaves. Until that has failed, the return of a service is no reason to
+// markSent is for a transaction whose order to a resource leaves. Until that has failed, the return of a service is no reason to
 // give it again: a confirm would run twice at once.
-func (w *waits) ordered(resource, x string) {
+func (w *waits) markSent(resource, x string) {
 	if !w.any.Load() {
 		return
 	}
@@ -153,11 +153,11 @@ func (of *wait) sweep(now time.Time, old time.Duration) {
 		return
 	}
 	of.swept = now
-	maps.DeleteFunc(of.xids, func(_ string, one waitingOne) bool { return now.Sub(one.failed) >= old })
+	maps.DeleteFunc(of.xids, func(_ string, one waitingTransaction) bool { return now.Sub(one.failed) >= old })
 }
 
-// tell writes to the log what waits, and what waits no more. What has not failed for the time old is forgotten.
-func (w *waits) tell(now time.Time, old time.Duration, logger *slog.Logger) {
+// logSummary writes to the log what waits, and what waits no more. What has not failed for the time old is forgotten.
+func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger) {
 	if !w.any.Load() {
 		return
 	}

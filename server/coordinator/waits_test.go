@@ -188,7 +188,7 @@ func TestWhatAnotherServerEndsWaitsNoMore(t *testing.T) {
 		require.NoError(t, b.store.Store.Apply(t.Context(), &storage.Batch{
 			XID: x, Revision: state.Revision, Finish: &storage.Tombstone{Outcome: protocol.StatusRollbacked, ExpiresAt: math.MaxInt64},
 		}))
-		time.Sleep(2 * elsewhere(b.c.cfg.Current.Load()))
+		time.Sleep(2 * takenOverAfter(b.c.cfg.Current.Load()))
 		require.Empty(t, b.c.Trouble().Away)
 	})
 }
@@ -284,7 +284,7 @@ func TestTheLogSaysThatTheStoreAnswersAgain(t *testing.T) {
 	cfg, log := logged(Config{})
 	inBubbles(t, cfg, func(t *testing.T, b *bench) {
 		for range 600 {
-			b.c.trouble("the store fails", errors.New("refused"))
+			b.c.logStoreFailure("the store fails", errors.New("refused"))
 			time.Sleep(time.Second)
 		}
 		require.Len(t, log.with("the store fails"), 6, "at once, and after 10, 30, 70, 150 and 310 seconds")

@@ -40,7 +40,7 @@ func (s *coordinatorServer) programsChanged(ctx context.Context, changes string)
 	}
 	now := time.Now().UTC().Truncate(time.Millisecond)
 	r := operator.Record{At: now, Kind: operator.ChangeCredentials, Reason: changes, From: s.address}
-	if err := repeat(ctx, func() error { return audit.Write(ctx, s.notes, r, s.address) }); err != nil {
+	if err := withRetry(ctx, func() error { return audit.Write(ctx, s.notes, r, s.address) }); err != nil {
 		s.logger.Warn("the changed credentials are not in the audit record", "changes", changes, "error", err)
 	}
 }
@@ -75,15 +75,15 @@ func (c clusterNotes) Notes(ctx context.Context, kind string) ([]storage.Note, e
 	return c.own.Notes(ctx, kind)
 }
 
-// ownCopy is how long this node may take to have what the leader has written for it, as while its disk is busy.
-const ownCopy = 5 * time.Second
+// replicationTimeout is how long this node may take to have what the leader has written for it, as while its disk is busy.
+const replicationTimeout = 5 * time.Second
 
 // SwapNote returns when this node has the note, or a later one, so that who has written it finds it here.
 func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) error {
 	if err := c.router.SwapNote(ctx, old, n); err != nil {
 		return err
 	}
-	for end := time.Now().Add(ownCopy); old != n.Value && c.own.Note(n.Kind, n.Key) == old && time.Now().Before(end); {
+	for end := time.Now().Add(replicationTimeout); old != n.Value && c.own.Note(n.Kind, n.Key) == old && time.Now().Before(end); {
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
@@ -95,7 +95,7 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 
 // PutNote implements gateway.GroupStore.
 func (c clusterNotes) PutNote(ctx context.Context, n storage.Note) error {
-	return repeat(ctx, func() error {
+	return withRetry(ctx, func() error {
 		err := c.SwapNote(ctx, c.own.Note(n.Kind, n.Key), n)
 		if errors.Is(err, storage.ErrMoved) {
 			err = fmt.Errorf("%w: this node has not caught up with the leader yet", storage.ErrUnavailable)

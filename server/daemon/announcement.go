@@ -72,9 +72,9 @@ func (a *announcement) warnOfOthers(ctx context.Context) {
 	}
 }
 
-// sparing returns read for who asks often: it reads again when it has been idle for twenty times as long as the last time
+// throttledRead returns read for who asks often: it reads again when it has been idle for twenty times as long as the last time
 // took, as a walk through all keys of a Redis may take long.
-func sparing(read func(context.Context) ([]string, error)) func(context.Context) ([]string, error) {
+func throttledRead(read func(context.Context) ([]string, error)) func(context.Context) ([]string, error) {
 	var mu sync.Mutex
 	var last []string
 	var next time.Time
@@ -115,8 +115,8 @@ func (a *announcement) awaitListed(ctx context.Context, wait time.Duration) erro
 	}
 }
 
-// lastWord is how long a server that must stop at once tries to leave the list.
-const lastWord = time.Second
+// deregisterTimeout is how long a server that must stop at once tries to leave the list.
+const deregisterTimeout = time.Second
 
 // withdraw takes the server off the list and then waits for as long as clients need
 // to notice, but not longer than ctx.
@@ -148,7 +148,7 @@ func (a *announcement) awaitEnd(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	impatient := time.AfterFunc(lastWord, func() { _ = a.registry.Close() }) // what waits for etcd then fails
+	impatient := time.AfterFunc(deregisterTimeout, func() { _ = a.registry.Close() }) // what waits for etcd then fails
 	defer impatient.Stop()
 	return <-a.ended
 }

@@ -11,7 +11,7 @@ import (
 func (s *coordinatorServer) apiConfig(address string) api.Config {
 	a := api.Config{
 		Address: address, Store: s.store, Coordinator: s.decider, Peers: s.peers, Nodes: s.nodes, Ready: s.ready,
-		Build: build.Read(), Place: s.storePlace, Logger: s.logger, Dial: toNodes(s.certificates),
+		Build: build.Read(), Place: s.storePlace, Logger: s.logger, Dial: nodeDialer(s.certificates),
 		Backup: s.backups(), Warnings: s.warnings,
 		Accounts: s.accounts, Secure: s.cfg.TLS.On(), Settings: s.settings,
 	}

@@ -52,7 +52,7 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 	}
 	c := &replica.Cluster{
 		Name: cfg.Cluster.Name, Self: cfg.Cluster.Node, ElectionTimeout: cfg.Cluster.ElectionTimeout, Recover: cfg.Cluster.Recover,
-		Dial: toNodes(source),
+		Dial: nodeDialer(source),
 	}
 	for _, n := range nodes {
 		c.Members = append(c.Members, replica.Member{Name: n.Name, Address: n.Address})
@@ -63,7 +63,7 @@ func clusterOf(cfg *config.Config, source *certs.Source) (*replica.Cluster, erro
 // election is the store of a cluster as package lead sees it.
 type election struct {
 	store   *replica.Store
-	earlier *earlier
+	earlier *legacyLeader
 }
 
 func (e election) Lead(ctx context.Context) (lead.Term, error) {
@@ -82,11 +82,11 @@ func (e election) Leader() (string, <-chan struct{}) {
 // joinCluster makes what decides at a node of a cluster: the leader's coordinator,
 // wherever it is. address is this node's in the list of all.
 func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.Config, address string) {
-	s.earlier = &earlier{store: store, logger: s.logger}
+	s.earlier = &legacyLeader{store: store, logger: s.logger}
 	router := lead.New(lead.Config{
 		Address: address, Election: election{store, s.earlier}, Logger: s.logger,
 		Coordinator: func(ctx context.Context, t lead.Term) (*coordinator.Coordinator, error) {
-			if err := s.awaitWhole(ctx, store, t); err != nil {
+			if err := s.awaitCompleteCopy(ctx, store, t); err != nil {
 				return nil, err
 			}
 			of := base
@@ -119,9 +119,9 @@ func (s *coordinatorServer) joinCluster(store *replica.Store, base coordinator.C
 	s.node = store
 }
 
-// awaitWhole refuses to lead on half a copy. It returns the reason when this node's
+// awaitCompleteCopy refuses to lead on half a copy. It returns the reason when this node's
 // leadership ends: nobody can finish the copy before.
-func (s *coordinatorServer) awaitWhole(ctx context.Context, store *replica.Store, t lead.Term) error {
+func (s *coordinatorServer) awaitCompleteCopy(ctx context.Context, store *replica.Store, t lead.Term) error {
 	err := move.Unfinished(ctx, store)
 	if err == nil {
 		return nil
@@ -178,9 +178,9 @@ func clusterMetrics(role func() replica.Role) []prometheus.Collector {
 // resignTimeout bounds how long a leader that stops tries to pass the lead on.
 const resignTimeout = 2 * time.Second
 
-// passOn has another node lead, if this one does, so that clients need not wait for
+// resignLeadership has another node lead, if this one does, so that clients need not wait for
 // an election.
-func (s *coordinatorServer) passOn(ctx context.Context) {
+func (s *coordinatorServer) resignLeadership(ctx context.Context) {
 	if s.resign == nil {
 		return
 	}

@@ -67,25 +67,25 @@ func (l leadership) Change(ctx context.Context, name string, a operator.MemberAc
 		wish, before = l.store.WishMember(name, a.Address)
 		r.Before = before
 	}
-	err := repeat(ctx, func() error { return l.notes.SwapNote(ctx, before, wish) })
+	err := withRetry(ctx, func() error { return l.notes.SwapNote(ctx, before, wish) })
 	if errors.Is(err, storage.ErrMoved) {
 		return &operator.Error{Code: operator.CodeConflict, Message: "somebody else has just changed the cluster, so nothing was done", Remedy: "see qiao cluster status, and try again"}
 	}
 	if err != nil {
 		return err
 	}
-	if err := repeat(ctx, func() error { return audit.Write(ctx, l.notes, r, name) }); err != nil {
+	if err := withRetry(ctx, func() error { return audit.Write(ctx, l.notes, r, name) }); err != nil {
 		return fmt.Errorf("the cluster carries out the change, but the audit record was not written: %w", err)
 	}
 	return nil
 }
 
-// repeatFor is how long a note is tried that cannot be written: the change itself may give the lead to another node.
-const repeatFor = 10 * time.Second
+// noteRetryTimeout is how long a note is tried that cannot be written: the change itself may give the lead to another node.
+const noteRetryTimeout = 10 * time.Second
 
-// repeat is audit.Insist for that time. A write that is under way goes on.
-func repeat(ctx context.Context, write func() error) error {
-	ctx, cancel := context.WithTimeout(ctx, repeatFor)
+// withRetry is audit.Insist for that time. A write that is under way goes on.
+func withRetry(ctx context.Context, write func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, noteRetryTimeout)
 	defer cancel()
 	return audit.Insist(ctx, catchUpEvery, func(context.Context) error { return write() })
 }

@@ -130,7 +130,7 @@ func (s *coordinatorServer) awaitLeadersLog(ctx context.Context, holds func() bo
 
 // clientForNodes asks other nodes of the cluster over HTTP, without a proxy.
 func (s *coordinatorServer) clientForNodes() *http.Client {
-	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: toNodes(s.certificates)}}
+	return &http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true, DialContext: nodeDialer(s.certificates)}}
 }
 
 // appliedAt asks the leader which entry with batches it has applied last: no later one has

@@ -79,7 +79,7 @@ type coordinatorServer struct {
 	nodes func() []storage.Node
 	// node, earlier, run and resign are a cluster's only.
 	node    *replica.Store
-	earlier *earlier
+	earlier *legacyLeader
 	run     func(context.Context)
 	resign  func(context.Context) error
 	half    atomic.Pointer[error] // the store is half a copy, and this node leads
@@ -138,7 +138,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 			return errors.Join(err, s.stop(ctx))
 		}
 	}
-	tellSystemd(systemd.SdNotifyReady, logger)
+	notifySystemd(systemd.SdNotifyReady, logger)
 	var failure error
 	select {
 	case <-ctx.Done():
@@ -150,7 +150,7 @@ func Run(ctx context.Context, cfg config.Config, logger *slog.Logger, with Parts
 		}
 	case failure = <-s.served:
 	}
-	tellSystemd(systemd.SdNotifyStopping, logger)
+	notifySystemd(systemd.SdNotifyStopping, logger)
 	patience, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
 	patience, release := signal.NotifyContext(patience, os.Interrupt, syscall.SIGTERM)
@@ -219,7 +219,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 		"version", running.Version, "commit", running.Commit, "go", running.Go, "platform", running.Platform)
 	if registry != nil {
 		if r, wants := registry.(naming.Grouped); wants {
-			r.ServeGroups(sparing(s.groups().Served))
+			r.ServeGroups(throttledRead(s.groups().Served))
 		}
 		s.announcement = announce(background, registry, address, opened.Sole, logger)
 	}
@@ -230,7 +230,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address string) error {
 	cfg := &s.cfg
 	base := coordinator.Config{
-		Store: s.store, Sole: opened.Sole, Dispatcher: orders{s.peers, s}, Address: addressInXIDs(address), WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
+		Store: s.store, Sole: opened.Sole, Dispatcher: dispatcher{s.peers, s}, Address: addressInXIDs(address), WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
 		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine,
 	}
 	if opened.Node != nil {
@@ -251,21 +251,21 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	if s.nodes != nil {
 		s.mesh = cluster.New(cluster.Config{
 			Address: address, Name: cfg.Cluster.Node, Nodes: s.nodes, Peers: s.peers, Requests: limited{s.here, s}, Logger: s.logger, AnswerTimeout: cfg.AnswerTimeout,
-			Dial: toNodes(s.certificates),
+			Dial: nodeDialer(s.certificates),
 		})
 	}
 	return nil
 }
 
-// orders are given to the connected clients, those of other nodes among them.
-type orders struct {
+// dispatcher sends phase-two requests to the connected clients, including those of other nodes.
+type dispatcher struct {
 	*peers.Registry
 	server *coordinatorServer
 }
 
 // Serves implements coordinator.Reacher. As long as a node has no link to this one, it may have
 // any client.
-func (o orders) Serves(resourceID, clientID string, anyApplication bool) bool {
+func (o dispatcher) Serves(resourceID, clientID string, anyApplication bool) bool {
 	if o.server.mesh != nil {
 		if s := o.server.mesh.Stats(); s.Guests < s.Nodes {
 			return true

@@ -28,8 +28,8 @@ func openCertificates(cfg *config.Config, logger *slog.Logger) (*certs.Source, e
 	return certs.Open(certs.Files{Cert: cfg.TLS.CertFile, Key: cfg.TLS.KeyFile, CA: cfg.TLS.CAFile}, logger)
 }
 
-// toNodes is how connections to other nodes are made.
-func toNodes(source *certs.Source) dialer {
+// nodeDialer is how connections to other nodes are made.
+func nodeDialer(source *certs.Source) dialer {
 	if source == nil {
 		return new(net.Dialer).DialContext
 	}

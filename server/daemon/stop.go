@@ -45,7 +45,7 @@ func (s *coordinatorServer) stopServing(ctx context.Context) {
 	if s.announcement != nil {
 		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
 	}
-	s.passOn(ctx) // while the next leader can still connect
+	s.resignLeadership(ctx) // while the next leader can still connect
 	s.gateway.Stop()
 	if err := s.decider.Drain(ctx); err != nil {
 		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)

@@ -45,7 +45,7 @@ func (s *coordinatorServer) warnings() (all []operator.Warning) {
 	}
 	doubles := s.peers.Doubles()
 	for _, d := range doubles[:min(len(doubles), maxDoubles)] {
-		all = append(all, doubleNamed(d))
+		all = append(all, aliasWarning(d))
 	}
 	return all
 }
@@ -61,8 +61,8 @@ func (s *coordinatorServer) refused() []gateway.Refused {
 // maxDoubles caps the databases with several names that are told about.
 const maxDoubles = 10
 
-// doubleNamed warns of a database that services name differently.
-func doubleNamed(d peers.Double) operator.Warning {
+// aliasWarning warns of a database that services name differently.
+func aliasWarning(d peers.Double) operator.Warning {
 	verb := "look like"
 	if d.Sure {
 		verb = "are"

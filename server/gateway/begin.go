@@ -13,17 +13,17 @@ type handler func(from coordinator.Caller, m protocol.Message, head map[string]s
 // Pass has a request carried out, of a client here or at a node that forwards it. A new transaction begins when there is
 // room for it, or is refused.
 func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
-	pace := s.limits.begins
+	admission := s.limits.begins
 	if _, new := m.(*protocol.GlobalBegin); !new {
 		began := time.Now()
-		pace.asked()
+		admission.requestStarted()
 		ok := handle(from, m, head, func(answer protocol.Message, head map[string]string) {
 			now := time.Now()
-			pace.took(now.Sub(began), now, ends(m))
+			admission.requestDone(now.Sub(began), now, ends(m))
 			reply(answer, head)
 		})
 		if !ok {
-			pace.asks.Add(-1)
+			admission.inFlight.Add(-1)
 		}
 		return ok
 	}
@@ -35,13 +35,13 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 		s.limits.all.refused.Add(1)
 		busy(from.Qiao, m, "the coordinator is overloaded and takes fewer new transactions than are asked for", reply)
 	}
-	switch pace.enter(origin{from.ApplicationID, from.Qiao}, time.Now(), begin) {
+	switch admission.admit(origin{from.ApplicationID, from.Qiao}, time.Now(), begin) {
 	case begins:
 		begin(true)
 	case isRefused:
 		begin(false)
 	case waitsFirst:
-		s.work.Go(s.letBegin)
+		s.work.Go(s.runAdmission)
 	}
 	return true
 }
@@ -55,13 +55,13 @@ func ends(m protocol.Message) bool {
 	return false
 }
 
-// letBegin has new transactions begin, or refuses them, until none waits.
-func (s *Server) letBegin() {
-	ticker := time.NewTicker(paceTurn)
+// runAdmission has new transactions begin, or refuses them, until none waits.
+func (s *Server) runAdmission() {
+	ticker := time.NewTicker(admitInterval)
 	defer ticker.Stop()
 	for more := true; more; {
 		<-ticker.C
-		d := s.limits.begins.turn(time.Now())
+		d := s.limits.begins.tick(time.Now())
 		more = d.more
 		if d.overload {
 			s.cfg.Logger.Error("the server is overloaded: new transactions would wait for longer than overload-latency, so some are refused; add servers, processors or faster disks",

@@ -53,7 +53,7 @@ func TestNewTransactionsOfAnOverloadedServer(t *testing.T) {
 		require.Positive(t, begun)
 		require.Less(t, begun, wanted)
 		w.eventuallyLogs("the server is overloaded")
-		require.Zero(t, w.limits.all.inside.Load())
+		require.Zero(t, w.limits.all.active.Load())
 
 		c.send(frame.Request, 1000, &protocol.GlobalBegin{Name: "order"}, nil)
 		go func() { _, _ = io.Copy(io.Discard, c) }()

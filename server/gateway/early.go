@@ -15,15 +15,15 @@ const (
 	maxEarlyText = 64 << 10
 )
 
-// early are the requests that came before any registration, as the first ones of a
+// earlyRequests are the requests that came before any registration, as the first ones of a
 // seata-go client may: it registers beside its work.
-type early struct {
+type earlyRequests struct {
 	requests []rpc.Request
 	timer    *time.Timer // since the first of them
 }
 
 // end gives up what still waits. The connection has ended.
-func (e *early) end() {
+func (e *earlyRequests) end() {
 	if e.timer != nil {
 		e.timer.Stop()
 	}

@@ -35,6 +35,6 @@ func (s *Server) serveStream(stream net.Conn, certificate *x509.Certificate) {
 		}
 		return
 	}
-	defer s.connections.leave()
+	defer s.connections.release()
 	s.serveSeata(stream, "grpc", certificate, false)
 }

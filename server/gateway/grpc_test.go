@@ -134,9 +134,9 @@ func TestGRPCChannels(t *testing.T) {
 	w.cfg.Peers.DeleteUndoLogs(7)
 	_, m = rm.receive()
 	require.Equal(t, &protocol.UndoLogDelete{Type: protocol.TypeAT, ResourceID: "db", SaveDays: 7}, m)
-	require.EqualValues(t, 3, w.connections.inside.Load(), "the connection and its two channels")
+	require.EqualValues(t, 3, w.connections.active.Load(), "the connection and its two channels")
 	require.NoError(t, conn.Close())
-	require.Eventually(t, func() bool { return w.connections.inside.Load() == 0 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return w.connections.active.Load() == 0 }, patience, time.Millisecond)
 	require.Zero(t, w.cfg.Peers.Stats().RMs)
 }
 
@@ -149,7 +149,7 @@ func TestGRPCStatuses(t *testing.T) {
 	err := unregistered.RecvMsg(new([]byte))
 	require.Equal(t, codes.FailedPrecondition, grpcstatus.Code(err))
 	require.ErrorContains(t, err, "a request came before any registration")
-	require.Eventually(t, func() bool { return w.connections.inside.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return w.connections.active.Load() == 1 }, patience, time.Millisecond)
 
 	open := []*channel{w.channel(conn), w.channel(conn)}
 	for _, c := range open {

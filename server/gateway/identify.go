@@ -18,14 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/server/credentials"
 )
 
-// known is a program that a connection has registered for.
-type known struct {
+// authenticatedProgram is a program that a connection has registered for.
+type authenticatedProgram struct {
 	principal credentials.Principal
 	proof     credentials.Proof
 }
 
-// place is where connections of one application come from.
-type place struct {
+// clientOrigin is where connections of one application come from.
+type clientOrigin struct {
 	application string
 	from        netip.Addr
 }
@@ -58,11 +58,11 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.Beside = s.beside[place{p.Application, ses.from}] > 0
+	p.Beside = s.beside[clientOrigin{p.Application, ses.from}] > 0
 	principal, err := s.cfg.Programs().Identify(p)
-	at := place{p.Application, ses.from}
+	at := clientOrigin{p.Application, ses.from}
 	if err != nil {
-		maps.DeleteFunc(s.refused, func(_ place, r Refused) bool { return r.past() })
+		maps.DeleteFunc(s.refused, func(_ clientOrigin, r Refused) bool { return r.past() })
 		if was, again := s.refused[at]; again || len(s.refused) < maxRefused {
 			r := Refused{Application: p.Application, From: ses.from, Why: err, at: p.At}
 			if again && was.Why.Error() == err.Error() {
@@ -73,7 +73,7 @@ func (s *Server) admitProgram(ses *session, p credentials.Proof) error {
 		return err
 	}
 	delete(s.refused, at)
-	s.note(ses, &known{principal, p})
+	s.note(ses, &authenticatedProgram{principal, p})
 	return nil
 }
 
@@ -93,8 +93,8 @@ const (
 	maxRefused = 10
 )
 
-// tellsOf tells whether the log is to say now that a program is refused: it tries again every few seconds until somebody helps it.
-func (s *Server) tellsOf(at place) bool {
+// shouldLogRefusal tells whether the log is to say now that a program is refused: it tries again every few seconds until somebody helps it.
+func (s *Server) shouldLogRefusal(at clientOrigin) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r, known := s.refused[at]
@@ -124,11 +124,11 @@ func (s *Server) Refused() (all []Refused) {
 }
 
 // note replaces what is known of a session. The mutex must be held.
-func (s *Server) note(ses *session, is *known) {
+func (s *Server) note(ses *session, is *authenticatedProgram) {
 	s.uncount(ses)
 	ses.known.Store(is)
 	if !is.principal.Beside {
-		s.beside[place{is.proof.Application, ses.from}]++
+		s.beside[clientOrigin{is.proof.Application, ses.from}]++
 		ses.counted = true
 	}
 }
@@ -139,7 +139,7 @@ func (s *Server) uncount(ses *session) {
 		return
 	}
 	ses.counted = false
-	at := place{ses.known.Load().proof.Application, ses.from}
+	at := clientOrigin{ses.known.Load().proof.Application, ses.from}
 	if s.beside[at]--; s.beside[at] == 0 {
 		delete(s.beside, at)
 	}
@@ -158,14 +158,14 @@ func (s *Server) CheckPrograms() {
 				continue
 			}
 			p := is.proof
-			p.Beside = besides && s.beside[place{p.Application, ses.from}] > 0
+			p.Beside = besides && s.beside[clientOrigin{p.Application, ses.from}] > 0
 			principal, err := s.cfg.Programs().Identify(p)
 			if err != nil {
 				s.uncount(ses)
 				ended[ses] = err
 				continue
 			}
-			s.note(ses, &known{principal, p})
+			s.note(ses, &authenticatedProgram{principal, p})
 		}
 	}
 	s.mu.Unlock()

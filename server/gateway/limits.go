@@ -16,9 +16,9 @@ import (
 // limits decide which requests are carried out. What is refused was not begun, and the
 // refusal asks clients of ours to wait before they ask again.
 type limits struct {
-	all          admission
-	applications shares
-	begins       *pace
+	all          concurrencyLimit
+	applications quotas
+	begins       *admissionControl
 }
 
 // set changes what is allowed; who is inside stays. The limits are those of Config.
@@ -34,31 +34,31 @@ func (l *limits) set(requests, ofApplication int, overload time.Duration) {
 // busyFor is how long clients are asked to wait at least.
 const busyFor = 200 * time.Millisecond
 
-// shares bound the requests under way of each application.
-type shares struct {
+// quotas bound the requests under way of each application.
+type quotas struct {
 	mu    sync.Mutex
 	limit int
-	of    map[string]*share
+	of    map[string]*appQuota
 	// most is how many there may be before those without requests go.
 	most int
 }
 
-// share is what an application has under way.
-type share struct{ requests int }
+// appQuota is what an application has under way.
+type appQuota struct{ requests int }
 
-// fewShares need not be tidied up.
-const fewShares = 100
+// quotaSweepThreshold is the number of quotas up to which unused ones are kept.
+const quotaSweepThreshold = 100
 
 // enter returns nil when the application has as many requests under way as it may.
-func (s *shares) enter(application string) (one *share, limit int) {
+func (s *quotas) enter(application string) (one *appQuota, limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if one = s.of[application]; one == nil {
 		if len(s.of) >= s.most {
-			maps.DeleteFunc(s.of, func(_ string, other *share) bool { return other.requests == 0 })
-			s.most = fewShares + 2*len(s.of)
+			maps.DeleteFunc(s.of, func(_ string, other *appQuota) bool { return other.requests == 0 })
+			s.most = quotaSweepThreshold + 2*len(s.of)
 		}
-		one = new(share)
+		one = new(appQuota)
 		s.of[application] = one
 	}
 	if one.requests >= s.limit {
@@ -68,28 +68,28 @@ func (s *shares) enter(application string) (one *share, limit int) {
 	return one, s.limit
 }
 
-func (s *shares) leave(one *share) {
+func (s *quotas) leave(one *appQuota) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	one.requests--
 }
 
-// inside is a request that was let in.
-type inside struct {
+// admittedRequest is a request that was let in.
+type admittedRequest struct {
 	limits *limits
-	share  *share
+	share  *appQuota
 }
 
 // leave is to be called with the answer.
-func (i inside) leave() {
+func (i admittedRequest) leave() {
 	i.limits.applications.leave(i.share)
-	i.limits.all.leave()
+	i.limits.all.release()
 }
 
 // enter lets a request in, or answers why not.
-func (s *session) enter(id *peers.Identity) (in inside, refusal string) {
+func (s *session) enter(id *peers.Identity) (in admittedRequest, refusal string) {
 	l, log := &s.server.limits, s.server.cfg.Logger
-	ok, first := l.all.enter()
+	ok, first := l.all.acquire()
 	if !ok {
 		if first {
 			log.Error("too many requests under way: further ones fail at once; raise max-requests or add servers",
@@ -102,7 +102,7 @@ func (s *session) enter(id *peers.Identity) (in inside, refusal string) {
 		l.all.refuse()
 		return in, fmt.Sprintf("%d requests of the application %q are under way, as many as one application may have", limit, id.ApplicationID)
 	}
-	return inside{l, share}, ""
+	return admittedRequest{l, share}, ""
 }
 
 // busy answers a request that was refused.

@@ -114,9 +114,9 @@ func metrics() []metric {
 		counter("requests_forwarded", "Requests of clients passed on to another coordinator.", func(s *snapshot) uint64 { return s.mesh.Forwarded }),
 		counter("requests_taken", "Requests passed on by other coordinators.", func(s *snapshot) uint64 { return s.mesh.Taken }),
 
-		gauge("connections", "Open connections.", func(s *snapshot) int64 { return s.server.connections.inside.Load() }),
+		gauge("connections", "Open connections.", func(s *snapshot) int64 { return s.server.connections.active.Load() }),
 		counter("connections_refused", "Connections closed because there were too many.", func(s *snapshot) uint64 { return s.server.connections.refused.Load() }),
-		gauge("requests_under_way", "Requests without an answer yet.", func(s *snapshot) int64 { return s.server.limits.all.inside.Load() }),
+		gauge("requests_under_way", "Requests without an answer yet.", func(s *snapshot) int64 { return s.server.limits.all.active.Load() }),
 		counter("requests_overloaded", "Requests refused because of a limit: too many were under way, or the server was overloaded.", func(s *snapshot) uint64 { return s.server.limits.all.refused.Load() }),
 	}
 }

@@ -39,7 +39,7 @@ var (
 
 // secure completes the handshake of a connection that begins with TLS, and finds out what is
 // spoken inside.
-func (s *Server) secure(nc net.Conn) (spoken, net.Conn, error) {
+func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
 	if s.cfg.TLS.Config == nil {
 		turnAwayHTTP(nc, errNoTLS) // whatever is no TLS tells the client the same
 		return speaksTLS, nil, errNoTLS
@@ -48,7 +48,7 @@ func (s *Server) secure(nc net.Conn) (spoken, net.Conn, error) {
 	defer cancel()
 	c := tls.Server(nc, s.cfg.TLS.Config)
 	if err := c.HandshakeContext(ctx); err != nil {
-		_ = nc.SetDeadline(time.Now().Add(farewell))
+		_ = nc.SetDeadline(time.Now().Add(rejectLinger))
 		drain(nc)
 		return speaksTLS, nil, fmt.Errorf("the TLS handshake failed: %w", certs.ExplainClient(err))
 	}
@@ -60,7 +60,7 @@ func (s *Server) secure(nc net.Conn) (spoken, net.Conn, error) {
 }
 
 // admits tells why a connection may not speak what it does, if so.
-func (s *Server) admits(what spoken, nc net.Conn) error {
+func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if s.cfg.TLS.Config == nil {
 		return nil
 	}
@@ -93,19 +93,19 @@ func (s *Server) admitsNode(nc net.Conn) error {
 
 // secured is the encrypted connection below one that sniff returned, or nil.
 func secured(nc net.Conn) *tls.Conn {
-	if r, ok := nc.(*resumed); ok {
+	if r, ok := nc.(*peekedConn); ok {
 		nc = r.Conn
 	}
 	c, _ := nc.(*tls.Conn)
 	return c
 }
 
-// turnAway tells a client, in what it speaks, why it is not served, and closes the connection.
-func (s *Server) turnAway(what spoken, nc net.Conn, why error) {
+// reject tells a client, in what it speaks, why it is not served, and closes the connection.
+func (s *Server) reject(what wireProtocol, nc net.Conn, why error) {
 	s.logEnd("refused a connection", nc, why)
 	switch what {
 	case speaksSeata:
-		turnAwaySeata(nc, why)
+		rejectSeata(nc, why)
 	default:
 		_ = nc.Close()
 	}
@@ -134,12 +134,12 @@ func (s *Server) admitsProbes(pages http.Handler) http.Handler {
 	})
 }
 
-// farewell is how long a refused client has to read the reason.
-const farewell = 2 * time.Second
+// rejectLinger is how long a refused client has to read the reason.
+const rejectLinger = 2 * time.Second
 
 func turnAwayHTTP(nc net.Conn, why error) {
 	defer nc.Close()
-	if err := nc.SetDeadline(time.Now().Add(farewell)); err != nil {
+	if err := nc.SetDeadline(time.Now().Add(rejectLinger)); err != nil {
 		return
 	}
 	text := why.Error() + "\n"
@@ -156,9 +156,9 @@ func drain(nc net.Conn) {
 	_, _ = io.Copy(io.Discard, io.LimitReader(nc, 1<<20))
 }
 
-// turnAwaySeata answers the registration with which every client begins.
-func turnAwaySeata(nc net.Conn, why error) {
-	end := time.AfterFunc(farewell, func() { _ = nc.Close() })
+// rejectSeata answers the registration with which every client begins.
+func rejectSeata(nc net.Conn, why error) {
+	end := time.AfterFunc(rejectLinger, func() { _ = nc.Close() })
 	defer end.Stop()
 	conn := rpc.New(nc, rpc.Options{Handler: func(c *rpc.Conn, r rpc.Request) {
 		result := protocol.Result{Code: protocol.ResultFailed, Message: why.Error()}

@@ -118,7 +118,7 @@ func TestPlainTextIsTurnedAway(t *testing.T) {
 				for first := time.Now(); ; { // a refusal is lost if the machine stands still for as long as it has
 					began := time.Now()
 					result, err := introduce(t, rpc.New(w.dial(), rpc.Options{Version: frame.V2}), head)
-					if err == nil || time.Since(began) < farewell || time.Since(first) > patience {
+					if err == nil || time.Since(began) < rejectLinger || time.Since(first) > patience {
 						require.NoError(t, err)
 						return result
 					}

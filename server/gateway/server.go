@@ -109,8 +109,8 @@ type Server struct {
 	handle      handler // cfg.Coordinator's
 	http        *http.Server
 	handoff     *handoff // of HTTP's connections
-	connections admission
-	beyond      admission // connections beyond that limit, which may be other nodes'
+	connections concurrencyLimit
+	beyond      concurrencyLimit // connections beyond that limit, which may be other nodes'
 	limits      limits
 	compressors compress.Pool // of clients that compress
 	orders      ranges
@@ -124,8 +124,8 @@ type Server struct {
 	sessions map[*session]struct{}
 	// beside counts the connections of each application and address that have presented
 	// credentials.
-	beside  map[place]int
-	refused map[place]Refused
+	beside  map[clientOrigin]int
+	refused map[clientOrigin]Refused
 	stopped bool
 
 	stop chan struct{}  // closed by Stop
@@ -143,14 +143,14 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, handle: cfg.Coordinator.Handle,
 		limits: limits{
-			applications: shares{of: make(map[string]*share)},
-			begins:       newPace(cfg.OverloadLatency, cfg.StoreBehind),
+			applications: quotas{of: make(map[string]*appQuota)},
+			begins:       newAdmissionControl(cfg.OverloadLatency, cfg.StoreBehind),
 		},
 		sniffing: make(map[net.Conn]struct{}),
 		carriers: make(map[*grpc.Carrier]struct{}),
 		sessions: make(map[*session]struct{}),
-		beside:   make(map[place]int),
-		refused:  make(map[place]Refused),
+		beside:   make(map[clientOrigin]int),
+		refused:  make(map[clientOrigin]Refused),
 		handoff:  newHandoff(),
 		stop:     make(chan struct{}),
 	}
@@ -262,12 +262,12 @@ func (s *Server) admit(nc net.Conn) {
 	inside, onlyNode := &s.connections, false
 	if !s.enter(nc) {
 		inside, onlyNode = &s.beyond, true
-		if ok, _ := inside.enter(); !ok {
+		if ok, _ := inside.acquire(); !ok {
 			_ = nc.Close()
 			return
 		}
 	}
-	c := &admitted{Conn: nc, timed: newTimedReader(nc, s.limits.begins.read), leave: sync.OnceFunc(inside.leave)}
+	c := &limitedConn{Conn: nc, timed: newTimedReader(nc, s.limits.begins.read), leave: sync.OnceFunc(inside.release)}
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
@@ -281,7 +281,7 @@ func (s *Server) admit(nc net.Conn) {
 
 // enter counts a connection in, if there is room for it.
 func (s *Server) enter(nc net.Conn) bool {
-	ok, first := s.connections.enter()
+	ok, first := s.connections.acquire()
 	if first {
 		s.cfg.Logger.Error("too many connections: further ones are closed at once; raise max-connections or look for clients that leak them",
 			"limit", s.connections.limit.Load(), "client", nc.RemoteAddr())
@@ -307,7 +307,7 @@ func (s *Server) serve(nc net.Conn, onlyNode bool) {
 		return
 	}
 	if why := s.admits(spoken, c); why != nil && spoken != speaksHTTP { // HTTP: see admitsProbes
-		s.turnAway(spoken, c, why)
+		s.reject(spoken, c, why)
 		return
 	}
 	switch spoken {

@@ -29,7 +29,7 @@ type session struct {
 	certificate *x509.Certificate
 	// known is who has registered; nil while nobody has, and always without Config.Programs.
 	// Server.mu guards its changes.
-	known atomic.Pointer[known]
+	known atomic.Pointer[authenticatedProgram]
 	// counted: it is in Server.beside, whose mutex guards it.
 	counted bool
 	// onlyNode: there is no room for it, unless it is another node's.
@@ -43,7 +43,7 @@ type session struct {
 	// guest is set, by the connection's reader, once it is a link of another node.
 	guest *cluster.Guest
 	// early is the reader's, too.
-	early early
+	early earlyRequests
 }
 
 // handle takes one message. It runs on the connection's reader and does not
@@ -164,7 +164,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	s.handleEarly()
 }
 
-// turnAway ends the connection of a client that had better use another node, and tells whether it did. The client tries again.
+// reject ends the connection of a client that had better use another node, and tells whether it did. The client tries again.
 func (s *session) turnAway() bool {
 	if outside := s.server.cfg.Outside; outside == nil || !outside() {
 		return false
@@ -288,7 +288,7 @@ func (s *session) application() string {
 }
 
 func (s *session) logRefusal(who *protocol.Identity, why error) {
-	if !s.server.tellsOf(place{who.ApplicationID, s.from}) {
+	if !s.server.shouldLogRefusal(clientOrigin{who.ApplicationID, s.from}) {
 		return
 	}
 	s.server.cfg.Logger.Warn("refused to register a program", "client", s.conn.RemoteAddr(), "transport", s.transport,

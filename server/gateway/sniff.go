@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// spoken is what a connection speaks.
-type spoken int
+// wireProtocol is what a connection speaks.
+type wireProtocol int
 
 const (
-	speaksUnknown spoken = iota
+	speaksUnknown wireProtocol = iota
 	speaksSeata
 	speaksHTTP
 	speaksHTTP2
@@ -22,11 +22,11 @@ const (
 	speaksNode // the store of another node of the cluster
 )
 
-// openings are the first bytes of what may arrive. None is the beginning of
+// prefaces are the first bytes of what may arrive. None is the beginning of
 // another.
-var openings = []struct {
+var prefaces = []struct {
 	bytes  string
-	spoken spoken
+	spoken wireProtocol
 }{
 	{"\xda\xda", speaksSeata},
 	{"PRI * HTTP/2.0\r\n", speaksHTTP2},
@@ -41,8 +41,8 @@ var openings = []struct {
 	{"OPTIONS ", speaksHTTP},
 }
 
-// longestOpening is the most that sniff reads.
-const longestOpening = 16
+// longestPreface is the most that sniff reads.
+const longestPreface = 16
 
 var (
 	errForeign = errors.New("it speaks neither Seata's protocol nor HTTP")
@@ -51,11 +51,11 @@ var (
 
 // sniff reads until the protocol is clear, for at most timeout, and returns the
 // connection with what was read put back.
-func sniff(nc net.Conn, timeout time.Duration) (spoken, net.Conn, error) {
+func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	if err := nc.SetReadDeadline(time.Now().Add(timeout)); err != nil {
 		return speaksUnknown, nil, err
 	}
-	var buf [longestOpening]byte
+	var buf [longestPreface]byte
 	n := 0
 	for n < len(buf) {
 		got, err := nc.Read(buf[n:])
@@ -63,7 +63,7 @@ func sniff(nc net.Conn, timeout time.Duration) (spoken, net.Conn, error) {
 		what, open := match(buf[:n])
 		switch {
 		case what != speaksUnknown:
-			return what, &resumed{Conn: nc, read: buf[:n]}, nc.SetReadDeadline(time.Time{})
+			return what, &peekedConn{Conn: nc, read: buf[:n]}, nc.SetReadDeadline(time.Time{})
 		case !open:
 			return what, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
 		case errors.Is(err, os.ErrDeadlineExceeded):
@@ -76,8 +76,8 @@ func sniff(nc net.Conn, timeout time.Duration) (spoken, net.Conn, error) {
 }
 
 // match tells what begins with read, and whether more bytes may tell.
-func match(read []byte) (what spoken, open bool) {
-	for _, o := range openings {
+func match(read []byte) (what wireProtocol, open bool) {
+	for _, o := range prefaces {
 		switch {
 		case bytes.HasPrefix(read, []byte(o.bytes)):
 			return o.spoken, false
@@ -88,13 +88,13 @@ func match(read []byte) (what spoken, open bool) {
 	return speaksUnknown, open
 }
 
-// resumed is a connection whose first bytes were read already.
-type resumed struct {
+// peekedConn is a connection whose first bytes were read already.
+type peekedConn struct {
 	net.Conn
 	read []byte
 }
 
-func (c *resumed) Read(p []byte) (int, error) {
+func (c *peekedConn) Read(p []byte) (int, error) {
 	if len(c.read) == 0 {
 		return c.Conn.Read(p)
 	}
@@ -103,9 +103,9 @@ func (c *resumed) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *resumed) CloseWrite() error { return closeWrite(c.Conn) }
+func (c *peekedConn) CloseWrite() error { return closeWrite(c.Conn) }
 
-func (c *resumed) SetLinger(seconds int) error { return setLinger(c.Conn, seconds) }
+func (c *peekedConn) SetLinger(seconds int) error { return setLinger(c.Conn, seconds) }
 
 func closeWrite(nc net.Conn) error {
 	if c, ok := nc.(interface{ CloseWrite() error }); ok {

@@ -15,7 +15,7 @@ import (
 // lost.
 func TestSniffByteByByte(t *testing.T) {
 	const rest = "the rest of what the client says"
-	for _, o := range openings {
+	for _, o := range prefaces {
 		t.Run(fmt.Sprintf("%q", o.bytes), func(t *testing.T) {
 			ours, theirs := net.Pipe()
 			defer func() { require.NoError(t, ours.Close()) }()
@@ -38,9 +38,9 @@ func TestSniffByteByByte(t *testing.T) {
 }
 
 func TestOpeningsAreDistinct(t *testing.T) {
-	for i, a := range openings {
-		require.LessOrEqual(t, len(a.bytes), longestOpening)
-		for _, b := range openings[i+1:] {
+	for i, a := range prefaces {
+		require.LessOrEqual(t, len(a.bytes), longestPreface)
+		for _, b := range prefaces[i+1:] {
 			require.False(t, strings.HasPrefix(a.bytes, b.bytes) || strings.HasPrefix(b.bytes, a.bytes), "%q and %q", a.bytes, b.bytes)
 		}
 	}
@@ -101,7 +101,7 @@ func TestSlowHTTPClient(t *testing.T) {
 func TestCloseEndsSniffing(t *testing.T) {
 	w := newWorld(t, nil)
 	c := w.dial()
-	require.Eventually(t, func() bool { return w.connections.inside.Load() == 1 }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return w.connections.active.Load() == 1 }, patience, time.Millisecond)
 	w.end()
 	c.closedByServer()
 }

@@ -17,8 +17,8 @@ import (
 // requests that has the longest text. No transaction has its XID, so a leader of an earlier version
 // refuses it.
 
-// swapping is a note as one node sends it to another.
-type swapping struct {
+// swapRequest is a note as one node sends it to another.
+type swapRequest struct {
 	storage.Note
 	Old string
 }
@@ -40,7 +40,7 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 	if leader == "" || leader == r.cfg.Address {
 		return fmt.Errorf("%w: the cluster has no leader now", storage.ErrUnavailable)
 	}
-	text, err := json.Marshal(swapping{n, old})
+	text, err := json.Marshal(swapRequest{n, old})
 	if err != nil {
 		return fmt.Errorf("encode a note: %w", err)
 	}
@@ -81,7 +81,7 @@ func (r *Router) swapped(leader string, head map[string]string, err error) error
 func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 	ctx, cancel := context.WithTimeout(context.Background(), swapTimeout)
 	defer cancel()
-	var s swapping
+	var s swapRequest
 	err := json.Unmarshal([]byte(text), &s)
 	if err == nil {
 		err = c.SwapNote(ctx, s.Old, s.Note)

@@ -149,10 +149,10 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	return true
 }
 
-// patience is until when a request waits that begins to wait now for a leader. Where there has
+// waitDeadline is until when a request waits that begins to wait now for a leader. Where there has
 // been none for long, or none that can be reached, as at a node that is cut off, its
 // client had better ask another.
-func (r *Router) patience() time.Time {
+func (r *Router) waitDeadline() time.Time {
 	now := time.Now()
 	until := now.Add(r.cfg.Patience)
 	for _, since := range []*time.Time{r.leaderless.Load(), r.unlinked.Load()} {
@@ -223,10 +223,10 @@ func (r *Router) isBack(q *request, node string, attempt int) bool {
 
 var errSilent = errors.New("it no longer leads, and does not answer")
 
-// recall gives up the answers of nodes that lead no longer. One that lives says so
+// abandonStale gives up the answers of nodes that lead no longer. One that lives says so
 // itself; one that stands still, or whose machine is gone, would be waited for until
 // its connection is given up, long after another leads.
-func (r *Router) recall() {
+func (r *Router) abandonStale() {
 	now := time.Now()
 	if address, _ := r.cfg.Election.Leader(); address != r.leader.address || r.leader.since.IsZero() {
 		r.leader = leader{address, now}
@@ -283,14 +283,14 @@ func (r *Router) lost(q *request, err error) {
 		r.wait(q, err)
 		return
 	}
-	r.finish(q, coordinator.Failed(q.m, fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)), q.doubt())
+	r.finish(q, coordinator.Failed(q.m, fmt.Sprintf("the leader of the cluster has not answered, and may have carried out the request: %v", err)), q.unknownOutcomeHead())
 }
 
 // wait keeps a request for the next attempt, or gives it up when its time is over.
 func (r *Router) wait(q *request, why error) {
 	q.why = why
 	if q.until.IsZero() { // a leader may have had it for long, as a commit whose resource managers take their time
-		q.until = r.patience()
+		q.until = r.waitDeadline()
 	}
 	r.mu.Lock()
 	wait := !r.closed && r.stage.Load() == serving && time.Now().Before(q.until)
@@ -308,12 +308,12 @@ func (r *Router) giveUp(q *request) {
 	if q.doubtful {
 		why, answer = "this may have been carried out, and the answer was lost; ask again", coordinator.Failed
 	}
-	r.finish(q, answer(q.m, fmt.Sprintf("%s: %v", why, q.why)), q.doubt())
+	r.finish(q, answer(q.m, fmt.Sprintf("%s: %v", why, q.why)), q.unknownOutcomeHead())
 }
 
-// doubt is the head map that tells one of our clients that its request may have been
+// unknownOutcomeHead is the head map that tells one of our clients that its request may have been
 // carried out, if so.
-func (q *request) doubt() map[string]string {
+func (q *request) unknownOutcomeHead() map[string]string {
 	if !q.doubtful || !q.from.Qiao {
 		return nil
 	}
@@ -350,7 +350,7 @@ func (r *Router) Run(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		_, changed := r.cfg.Election.Leader()
-		r.recall()
+		r.abandonStale()
 		r.retry()
 		select {
 		case <-changed:
@@ -403,7 +403,7 @@ func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 		if err == nil {
 			return c
 		}
-		if !told && time.Since(began) >= tellAfter {
+		if !told && time.Since(began) >= logAfter {
 			told = true
 			r.cfg.Logger.Error("this node leads the cluster, but cannot start its coordinator; trying again", "error", err)
 		}
@@ -417,8 +417,8 @@ func (r *Router) take(ctx context.Context, t Term) *coordinator.Coordinator {
 	}
 }
 
-// tellAfter is how long a change of leader may take before the log is told.
-const tellAfter = 2 * time.Second
+// logAfter is how long a change of leader may take before the log is told.
+const logAfter = 2 * time.Second
 
 // Here is what other nodes' requests are given to: they are not forwarded again.
 // It implements cluster.Requests.
@@ -502,15 +502,15 @@ func (r *Router) Drain(ctx context.Context) error {
 			return fmt.Errorf("requests still under way: %w", ctx.Err())
 		case <-slow.C:
 			r.stage.CompareAndSwap(serving, parting)
-			r.hasten()
+			r.answerDecided()
 		case <-tick.C:
 		}
 	}
 }
 
-// hasten answers clients whose commit or rollback is decided and waits for a resource
+// answerDecided answers clients whose commit or rollback is decided and waits for a resource
 // manager: the leader goes on with it.
-func (r *Router) hasten() {
+func (r *Router) answerDecided() {
 	leader, _ := r.cfg.Election.Leader()
 	attempts := make(map[*request]int)
 	r.mu.Lock()

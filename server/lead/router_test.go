@@ -404,7 +404,7 @@ func TestALeaderThatLeadsNoMoreDoesNotDenyWhatAnotherDid(t *testing.T) {
 
 // What keeps a new leader from beginning for a moment is not for the log; what lasts is, once.
 func TestWhatTheLogHearsOfANewLeader(t *testing.T) {
-	for lasts, want := range map[time.Duration]int{time.Second: 0, 5 * tellAfter: 1} {
+	for lasts, want := range map[time.Duration]int{time.Second: 0, 5 * logAfter: 1} {
 		inWorld(t, func(w *world) {
 			var log bytes.Buffer
 			w.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))

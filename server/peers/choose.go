@@ -52,7 +52,7 @@ func (r *Registry) send(s *request, ended []*Channel) {
 	}
 	undo := isUndo(s.order)
 	if undo {
-		c = r.instead(c, s.resourceID, ended)
+		c = r.fallbackFor(c, s.resourceID, ended)
 	}
 	c.carrier.Go(s.order, s.timeout, func(answer protocol.Message, err error) {
 		if errors.Is(err, ErrEnded) {
@@ -60,7 +60,7 @@ func (r *Registry) send(s *request, ended []*Channel) {
 			return
 		}
 		if undo {
-			c.undone(s.resourceID, answer, err)
+			c.recordRollback(s.resourceID, answer, err)
 		}
 		if err == nil {
 			if err = checkAnswer(s.order, answer); err != nil {

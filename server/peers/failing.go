@@ -29,8 +29,8 @@ func isUndo(order protocol.Message) bool {
 	return ok && o.Type == protocol.TypeAT
 }
 
-// undone notes whether the channel has carried out a rollback.
-func (c *Channel) undone(resource string, answer protocol.Message, err error) {
+// recordRollback notes whether the channel has carried out a rollback.
+func (c *Channel) recordRollback(resource string, answer protocol.Message, err error) {
 	result, ok := answer.(*protocol.BranchRollbackResult)
 	failed := err != nil || ok && result.Status == protocol.BranchPhaseTwoRollbackFailedRetryable
 	if !failed && !c.failing.Load() {
@@ -49,9 +49,9 @@ func (c *Channel) undone(resource string, answer protocol.Message, err error) {
 	c.failing.Store(len(c.failures) > 0)
 }
 
-// instead returns another process of the same application for a rollback if c fails at those, and c if there is none. A database on
+// fallbackFor returns another process of the same application for a rollback if c fails at those, and c if there is none. A database on
 // localhost may be another one on each machine.
-func (r *Registry) instead(c *Channel, resource string, excluded []*Channel) *Channel {
+func (r *Registry) fallbackFor(c *Channel, resource string, excluded []*Channel) *Channel {
 	if !c.failing.Load() {
 		return c
 	}

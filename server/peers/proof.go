@@ -30,7 +30,7 @@ func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 	id := *c.identity.Load()
 	id.RM = true
 	c.resources[resource] = struct{}{}
-	c.become(id)
+	c.setIdentity(id)
 	r.serve(c.hostKey, c.host, resource)
 	return true
 }

@@ -198,7 +198,7 @@ func (c *Channel) RegisterTM(who *protocol.Identity, qiao bool) error {
 	}
 	id := c.identify(who, qiao)
 	id.TM = true
-	c.become(id)
+	c.setIdentity(id)
 	return nil
 }
 
@@ -219,7 +219,7 @@ func (c *Channel) RegisterRM(who *protocol.Identity, resourceIDs string, qiao bo
 	}
 	id := c.identify(who, qiao)
 	id.RM = true
-	c.become(id)
+	c.setIdentity(id)
 	var added []string
 	for _, resource := range ids {
 		if _, known := c.resources[resource]; known {
@@ -293,9 +293,9 @@ func (c *Channel) identify(who *protocol.Identity, qiao bool) Identity {
 	return id
 }
 
-// become takes the identity on and moves the channel to where it belongs. The
+// setIdentity takes the identity on and moves the channel to where it belongs. The
 // lock is held.
-func (c *Channel) become(id Identity) {
+func (c *Channel) setIdentity(id Identity) {
 	c.identity.Store(&id)
 	c.registry.channels[c] = struct{}{}
 	c.changed()

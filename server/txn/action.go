@@ -140,9 +140,9 @@ func finishWith(st *step, outcome protocol.GlobalStatus) {
 
 // What leaves once the Batch is durable.
 var (
-	orderCommit = action{effect: true, name: "order commits", run: func(st *step) { st.order(false) }}
+	orderCommit = action{effect: true, name: "order commits", run: func(st *step) { st.sendPhaseTwo(false) }}
 
-	orderRollback = action{effect: true, name: "order a rollback", run: func(st *step) { st.order(true) }}
+	orderRollback = action{effect: true, name: "order a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
 
 	reply = action{effect: true, name: "reply with the status", run: func(st *step) {
 		st.emit(Reply{Status: Status(st.s)})
@@ -209,8 +209,8 @@ func (st *step) drop(pick func(*storage.Branch) bool) {
 	}
 }
 
-// order sends the next orders of the state that the batch leads to.
-func (st *step) order(rollback bool) {
+// sendPhaseTwo sends the next orders of the state that the batch leads to.
+func (st *step) sendPhaseTwo(rollback bool) {
 	orders := st.commitOrders
 	if rollback {
 		orders = st.rollbackOrders

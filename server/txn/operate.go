@@ -42,8 +42,8 @@ func (st *step) asked() Ask {
 	return e.Ask
 }
 
-// goesOn tells whether the operator wants the orders of phase two given, and they can be.
-func (st *step) goesOn() bool {
+// resumes tells whether the operator wants the orders of phase two given, and they can be.
+func (st *step) resumes() bool {
 	wanted := st.asked() == AskRetry && !IsStopped(st.s) || st.asked() == AskResume && IsStopped(st.s)
 	return wanted && decided(st.s)
 }
@@ -56,9 +56,9 @@ func (st *step) resolved() *storage.Branch {
 	return st.s.Branch(st.event.(Operate).Branch)
 }
 
-// judged tells whether the participant itself finds out if the branch is put right, when it gets
+// verifiedByService tells whether the participant itself finds out if the branch is put right, when it gets
 // the order again: under AT by its undo record, under XA by the database's list of branches.
-func judged(s *storage.State, b *storage.Branch) bool {
+func verifiedByService(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !Commits(s)
 }
 
@@ -78,7 +78,7 @@ func (st *step) inTurn(b *storage.Branch) bool {
 
 // mayForget tells whether the branch can be forgotten on the operator's word.
 func (st *step) mayForget(b *storage.Branch) bool {
-	return b != nil && !judged(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
+	return b != nil && !verifiedByService(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
 }
 
 var (
@@ -90,9 +90,9 @@ var (
 	rollsBackIdle = &condition{"asked to roll back, and no branch needs an order", func(st *step) bool {
 		return st.asked() == AskRollback && idle.holds(st)
 	}}
-	continues      = &condition{"asked to retry, or to resume stopped retries", (*step).goesOn}
+	continues      = &condition{"asked to retry, or to resume stopped retries", (*step).resumes}
 	continuesEmpty = &condition{"asked to retry or resume, and no branch is left", func(st *step) bool {
-		return st.goesOn() && len(st.s.Branches) == 0 && !isSaga(st.s)
+		return st.resumes() && len(st.s.Branches) == 0 && !isSaga(st.s)
 	}}
 	stops = &condition{"asked to stop the retries", func(st *step) bool {
 		return st.asked() == AskStop && InPhaseTwo(st.s.Global.Status)
@@ -108,7 +108,7 @@ var (
 	}}
 	resolvesByOrder = &condition{"asked to resolve a branch of AT or XA whose turn it is", func(st *step) bool {
 		b := st.resolved()
-		return b != nil && judged(st.s, b) && st.inTurn(b)
+		return b != nil && verifiedByService(st.s, b) && st.inTurn(b)
 	}}
 	resolvesLast = &condition{"asked to resolve the last branch, and no late order can undo the repair", func(st *step) bool {
 		return st.mayForget(st.resolved()) && len(st.s.Branches) == 1
@@ -149,7 +149,7 @@ var (
 		st.changed = true
 	}}
 	orderNext = action{effect: true, name: "order commits, or a rollback, as decided", run: func(st *step) {
-		st.order(!Commits(st.s))
+		st.sendPhaseTwo(!Commits(st.s))
 	}}
 	orderWithout = action{effect: true, name: "order the saga on, without the step", run: func(st *step) {
 		st.emit(Send{Rollback: !Commits(st.s), Orders: []Order{sagaOrder(st.after(), st.event.(Operate).Branch)}})
@@ -171,7 +171,7 @@ var (
 			"transaction %s has no branch %d: it is done, or never was", st.s.XID, st.event.(Operate).Branch)
 	}}
 	refuseUnfit = action{effect: true, name: "refuse, naming what is possible instead", run: func(st *step) {
-		why, remedy := st.unfit()
+		why, remedy := st.refusalReason()
 		st.refuseOperator(protocol.ExceptionGlobalTransactionStatusInvalid, remedy, "transaction %s %s", st.s.XID, why)
 	}}
 )
@@ -180,8 +180,8 @@ func (st *step) refuseOperator(code protocol.ExceptionCode, remedy, format strin
 	st.emit(Reply{Status: Status(st.s), Refused: &Refusal{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy}})
 }
 
-// unfit says why the transaction cannot be treated as the operator asks, and what to do instead.
-func (st *step) unfit() (why, remedy string) {
+// refusalReason says why the transaction cannot be treated as the operator asks, and what to do instead.
+func (st *step) refusalReason() (why, remedy string) {
 	const retry = "try its outstanding orders again (retry)"
 	status, ask := Status(st.s), st.asked()
 	switch {
@@ -205,10 +205,10 @@ func (st *step) unfit() (why, remedy string) {
 	return "is not stopped", retry
 }
 
-// unresolvable is unfit for a branch that is there.
+// unresolvable is refusalReason for a branch that exists.
 func (st *step) unresolvable() (why, remedy string) {
 	b := st.resolved()
-	if judged(st.s, b) {
+	if verifiedByService(st.s, b) {
 		return fmt.Sprintf("has other branches that come before branch %d", b.ID), "resolve the branch that was registered last first"
 	}
 	why = fmt.Sprintf("may have a process that still carries out an order to branch %d, and so undoes your repair", b.ID)

@@ -20,7 +20,7 @@ func membersOf(servers []server) []Member {
 // parseMembers reads the entry with the members: in MessagePack a map with the key Servers, whose value is a list of maps
 // with the keys of server.
 func parseMembers(e *Entry) ([]Member, error) {
-	in := packed{data: e.Data}
+	in := msgpackReader{data: e.Data}
 	var servers []server
 	for range in.size(0x80) {
 		if in.text() != "Servers" {
@@ -50,14 +50,14 @@ func parseMembers(e *Entry) ([]Member, error) {
 	return membersOf(servers), nil
 }
 
-// packed reads the few forms of MessagePack that occur: lists and maps of up to 15, texts, and numbers below 128. After
+// msgpackReader reads the few forms of MessagePack that occur: lists and maps of up to 15, texts, and numbers below 128. After
 // anything else bad is true, and all that is read is empty.
-type packed struct {
+type msgpackReader struct {
 	data []byte
 	bad  bool
 }
 
-func (p *packed) next(n int) []byte {
+func (p *msgpackReader) next(n int) []byte {
 	if p.bad = p.bad || n > len(p.data); p.bad {
 		p.data = nil
 		return make([]byte, min(n, 4))
@@ -68,7 +68,7 @@ func (p *packed) next(n int) []byte {
 }
 
 // size reads the head of a list (0x90) or map (0x80).
-func (p *packed) size(kind byte) int {
+func (p *msgpackReader) size(kind byte) int {
 	head := p.next(1)[0]
 	if p.bad = p.bad || head&0xf0 != kind; p.bad {
 		return 0
@@ -76,7 +76,7 @@ func (p *packed) size(kind byte) int {
 	return int(head & 0x0f)
 }
 
-func (p *packed) text() string {
+func (p *msgpackReader) text() string {
 	n := 0
 	switch head := p.next(1)[0]; {
 	case head&0xe0 == 0xa0:

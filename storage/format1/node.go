@@ -39,7 +39,7 @@ type Node struct {
 	Entries                 int
 
 	dir  string
-	read reading
+	read readPass
 }
 
 // Unknown is a node that got a vote and has no name.
@@ -160,8 +160,8 @@ func (n *Node) EntriesAfter(index uint64, visit func(*Entry) error) error {
 	})
 }
 
-// reading is one pass through a directory.
-type reading struct {
+// readPass is one pass through a directory.
+type readPass struct {
 	dir         string
 	identity    Identity
 	identityErr error
@@ -174,7 +174,7 @@ type reading struct {
 }
 
 // begin reads what is small.
-func (r *reading) begin(dir string, progress func(done, total int64)) (err error) {
+func (r *readPass) begin(dir string, progress func(done, total int64)) (err error) {
 	r.dir, r.progress = dir, progress
 	r.identity, r.identityErr = readIdentity(dir)
 	if r.snapshots, err = listSnapshots(filepath.Join(dir, snapshotsDir)); err != nil {
@@ -197,19 +197,19 @@ func (r *reading) begin(dir string, progress func(done, total int64)) (err error
 }
 
 // again is another pass, for the log.
-func (r *reading) again() *reading {
-	return &reading{dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta, chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held}}
+func (r *readPass) again() *readPass {
+	return &readPass{dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta, chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held}}
 }
 
 // at tells how far the file that is read now is read.
-func (r *reading) at(offset int64) {
+func (r *readPass) at(offset int64) {
 	if r.progress != nil {
 		r.progress(min(r.done+offset, r.total), r.total)
 	}
 }
 
 // openSnapshot opens the newest snapshot; nil if there is none.
-func (r *reading) openSnapshot() (*snapshotFile, error) {
+func (r *readPass) openSnapshot() (*snapshotFile, error) {
 	if len(r.snapshots) == 0 {
 		return nil, nil
 	}
@@ -226,7 +226,7 @@ func (r *reading) openSnapshot() (*snapshotFile, error) {
 }
 
 // log reads the log, unless a leader's snapshot has replaced it and a crash has kept the node from removing it.
-func (r *reading) log(visit func(*Entry) error) error {
+func (r *readPass) log(visit func(*Entry) error) error {
 	if r.chain.installed = r.meta.number("qiao-installed"); r.chain.installed != 0 && r.chain.installed == r.chain.snapshotIndex &&
 		len(r.meta.Log.Segments) > 0 && r.meta.Log.Segments[0].MinIndex <= r.chain.snapshotIndex {
 		return nil
@@ -251,7 +251,7 @@ func (r *reading) log(visit func(*Entry) error) error {
 	return err
 }
 
-func (r *reading) snapshotBytes() int64 {
+func (r *readPass) snapshotBytes() int64 {
 	info, err := os.Stat(filepath.Join(r.dir, snapshotsDir, r.snapshots[0].name, stateName))
 	if err != nil {
 		return 0 // it was read a moment ago

@@ -37,7 +37,7 @@ type Found struct {
 // A damaged directory is an error that wraps ErrDamaged, and Found has what could be read.
 func Read(ctx context.Context, dir string, progress func(done, total int64)) (*Found, error) {
 	found := &Found{State: memory.New()}
-	r := &reading{}
+	r := &readPass{}
 	if err := r.begin(dir, progress); err != nil {
 		found.Identity = r.identity
 		return found, err
@@ -70,7 +70,7 @@ func Read(ctx context.Context, dir string, progress func(done, total int64)) (*F
 	return found, r.identityErr
 }
 
-func (f *Found) snapshot(r *reading) error {
+func (f *Found) snapshot(r *readPass) error {
 	file, err := r.openSnapshot()
 	if file == nil {
 		return err
@@ -137,7 +137,7 @@ func (f *Found) apply(e *Entry) error {
 }
 
 // findLost looks for the last whole entry behind the damage, which tells how much is lost.
-func (f *Found) findLost(r *reading) {
+func (f *Found) findLost(r *readPass) {
 	all := r.meta.Log.Segments
 	for i := len(all) - 1; i >= 0 && f.LostTo == 0; i-- {
 		file, err := openSegment(filepath.Join(r.dir, LogDir), all[i])

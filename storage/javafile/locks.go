@@ -30,7 +30,7 @@ func (p *replay) lock() (passed int64, err error) {
 		for _, row := range rows {
 			h := holders[row]
 			if h.xid != l.xid {
-				if n := h.letGo(); n > 0 {
+				if n := h.releaseRows(); n > 0 {
 					p.live[h.xid].decided = true
 					passed += n
 				}
@@ -49,8 +49,8 @@ type holder struct {
 	branches []*storage.Branch
 }
 
-// letGo takes all their rows from the branches and counts those that had some.
-func (h holder) letGo() (n int64) {
+// releaseRows takes all their rows from the branches and counts those that had some.
+func (h holder) releaseRows() (n int64) {
 	for _, b := range h.branches {
 		if b.Locked {
 			b.Locked = false

@@ -103,7 +103,7 @@ func Read(ctx context.Context, dir string, o Options) (*memory.Store, Report, er
 		return nil, report, err
 	}
 	lastWrite := slices.MaxFunc(before, func(a, b stamp) int { return a.modified.Compare(b.modified) })
-	p.settle(lastWrite.modified.UnixMilli(), o.ParkDoubtful, &report)
+	p.resolveOpen(lastWrite.modified.UnixMilli(), o.ParkDoubtful, &report)
 	report.Ended, report.Ignored = int64(len(p.ended)), p.ignored
 	after, err := stamps(dir)
 	if err != nil {

@@ -35,7 +35,7 @@ type session struct {
 	global   globalRecord
 	branches []storage.Branch
 	records  uint64
-	// decided: a decision was carried out of which there is no record (doubt.go).
+	// decided: a decision was carried out of which there is no record (indoubt.go).
 	decided bool
 	// reduced: it lost a branch while it was open.
 	reduced bool
@@ -78,10 +78,10 @@ func (p *replay) record(r *record) {
 
 func (p *replay) use(id int64) { p.lastID = storage.LaterID(p.lastID, id) }
 
-// over are the statuses of transactions that are done with, with their end already
+// finalStatuses are the statuses of transactions that are done with, with their end already
 // on the way (FileSessionManager.checkSessionStatus). The failed ones are not among
 // them, which only a restart makes Java forget.
-func over(s protocol.GlobalStatus) bool {
+func finalStatuses(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusUnKnown, protocol.StatusCommitted, protocol.StatusRollbacked, protocol.StatusTimeoutRollbacked, protocol.StatusFinished:
 		return true
@@ -93,7 +93,7 @@ func (p *replay) begin(s *session, r *record) {
 	// When any version cuts its file, it adds what is old again, with the status that it has in memory.
 	p.tellsAll = p.tellsAll || r.operation == updateGlobal && onlyFromTwo(r.global.status)
 	switch {
-	case over(r.global.status):
+	case finalStatuses(r.global.status):
 		p.end(r.xid)
 	case s != nil:
 		s.global.status = r.global.status

@@ -2,8 +2,8 @@ package journal
 
 import "go.etcd.io/raft/v3"
 
-// place is where an entry is on the disk.
-type place struct {
+// location is where an entry is on the disk.
+type location struct {
 	segment uint64
 	term    uint64
 	offset  uint32
@@ -13,12 +13,12 @@ type place struct {
 // index tells where each entry is.
 type index struct {
 	base   Base
-	places []place // of the entries after base
+	places []location // of the entries after base
 }
 
 func (x *index) last() uint64 { return x.base.Index + uint64(len(x.places)) }
 
-func (x *index) at(i uint64) place { return x.places[i-x.base.Index-1] }
+func (x *index) at(i uint64) location { return x.places[i-x.base.Index-1] }
 
 func (x *index) term(i uint64) (uint64, error) {
 	switch {
@@ -33,7 +33,7 @@ func (x *index) term(i uint64) (uint64, error) {
 }
 
 // put replaces all from an index on.
-func (x *index) put(first uint64, places []place) {
+func (x *index) put(first uint64, places []location) {
 	x.places = append(x.places[:first-x.base.Index-1], places...)
 }
 
@@ -42,7 +42,7 @@ func (x *index) compact(to uint64) {
 	term := x.at(to).term
 	rest := x.places[to-x.base.Index:]
 	if len(rest) < cap(rest)/2 {
-		rest = append([]place(nil), rest...)
+		rest = append([]location(nil), rest...)
 	}
 	x.places, x.base = rest, Base{Index: to, Term: term}
 }

@@ -138,7 +138,7 @@ const (
 var zeros [zerosAhead]byte
 
 // encode appends the records of an append, and returns where the entries will be.
-func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.Entry) []place {
+func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.Entry) []location {
 	s := &j.seals
 	at := s.begin(kindState)
 	s.data = appendState(s.data, state)
@@ -151,7 +151,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 	if len(entries) == 0 {
 		return nil
 	}
-	places := make([]place, len(entries))
+	places := make([]location, len(entries))
 	previous, _ := j.log.term(entries[0].Index - 1) // Append has checked that it is there
 	for i := range entries {
 		e := &entries[i]
@@ -161,7 +161,7 @@ func (j *Journal) encode(state raftpb.HardState, reset *Base, entries []raftpb.E
 		s.data = binary.AppendUvarint(s.data, previous)
 		s.data = binary.AppendUvarint(s.data, uint64(e.Type))
 		s.data = append(s.data, e.Data...)
-		places[i] = place{segment: j.segments[len(j.segments)-1].number, offset: uint32(j.offset) + uint32(at), size: uint32(len(s.data) - at), term: e.Term}
+		places[i] = location{segment: j.segments[len(j.segments)-1].number, offset: uint32(j.offset) + uint32(at), size: uint32(len(s.data) - at), term: e.Term}
 		s.seal(at, i == len(entries)-1)
 		previous = e.Term
 	}

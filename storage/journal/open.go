@@ -36,7 +36,7 @@ func Open(disk Disk, o Options) (*Journal, error) {
 			"file", segmentName(j.segments[len(j.segments)-1].number), "offset", end.offset, "bytes", end.garbage, "last entry", j.Last())
 	}
 	if err == nil && len(j.segments) > 0 {
-		err = j.settle(end)
+		err = j.repairTail(end)
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("read the log: %w", err), j.Close())
@@ -47,9 +47,9 @@ func Open(disk Disk, o Options) (*Journal, error) {
 	return j, nil
 }
 
-// settle makes the last append durable, and removes what is there of one after it. The process before this one may have ended before its
+// repairTail makes the last append durable, and removes what is there of one after it. The process before this one may have ended before its
 // last sync, or because that had failed. What the sync has dropped can still be read, and is only written if that is done again.
-func (j *Journal) settle(end ending) error {
+func (j *Journal) repairTail(end ending) error {
 	tail := j.segments[len(j.segments)-1].file
 	last := make([]byte, end.offset-end.last+end.garbage)
 	_, err := tail.ReadAt(last[:end.offset-end.last], end.last)

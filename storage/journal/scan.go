@@ -78,12 +78,12 @@ func (s *scan) all() (end ending, err error) {
 }
 
 func (s *scan) hasHead() bool {
-	first := s.whole(0)
+	first := s.completeAppend(0)
 	return len(first) > 0 && first[0].kind == kindSegment
 }
 
-// whole returns the records of the append at an offset, or none if they are not all there.
-func (s *scan) whole(offset int64) []record {
+// completeAppend returns the records of the append at an offset, or none if they are not all there.
+func (s *scan) completeAppend(offset int64) []record {
 	s.records = s.records[:0]
 	for offset < s.used {
 		r, err := s.record(offset)
@@ -103,14 +103,14 @@ func (s *scan) whole(offset int64) []record {
 func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	j := s.journal
 	offset, last := int64(0), int64(0)
-	for records := s.whole(0); len(records) > 0; records = s.whole(offset) {
+	for records := s.completeAppend(0); len(records) > 0; records = s.completeAppend(offset) {
 		last = offset
 		for i := range records {
 			r := &records[i]
 			if r.previous != j.seals.last && !(oldest && offset == 0) {
 				return ending{}, damaged(from, offset, "the record before this one is missing or another one")
 			}
-			p := place{segment: from.number, offset: uint32(offset), size: uint32(headBytes + len(r.payload))}
+			p := location{segment: from.number, offset: uint32(offset), size: uint32(headBytes + len(r.payload))}
 			if what := s.take(r, p, oldest && offset == 0); what != "" {
 				return ending{}, damaged(from, offset, what)
 			}
@@ -124,7 +124,7 @@ func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 }
 
 // take takes in a record, and tells what is wrong with it.
-func (s *scan) take(r *record, p place, begins bool) (wrong string) {
+func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	j := s.journal
 	f := fields{data: r.payload}
 	switch r.kind {
@@ -150,7 +150,7 @@ func (s *scan) take(r *record, p place, begins bool) (wrong string) {
 }
 
 // head takes in the head of a segment. That of the oldest says what the removed ones said.
-func (s *scan) head(f fields, p place, begins bool) (wrong string) {
+func (s *scan) head(f fields, p location, begins bool) (wrong string) {
 	j := s.journal
 	if len(f.data) == 0 || f.data[0] != version {
 		return "the form of another version of the program"
@@ -174,7 +174,7 @@ func (s *scan) head(f fields, p place, begins bool) (wrong string) {
 
 // entry takes in an entry. It may replace others of segments that were removed, with all that
 // follow them.
-func (s *scan) entry(payload []byte, p place) (wrong string) {
+func (s *scan) entry(payload []byte, p location) (wrong string) {
 	j := s.journal
 	e, previous, err := parseEntry(payload)
 	if err != nil {
@@ -187,7 +187,7 @@ func (s *scan) entry(payload []byte, p place) (wrong string) {
 		return fmt.Sprintf("entry %d of term %d, which does not follow those before it", e.Index, e.Term)
 	}
 	p.term = e.Term
-	j.log.put(e.Index, []place{p})
+	j.log.put(e.Index, []location{p})
 	return ""
 }
 

@@ -73,16 +73,16 @@ func (k *link) put(m quorum.Message) bool {
 func (k *link) run(ctx context.Context) {
 	answered, told, place := time.Now(), false, 0
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		k.seek(place)
+		k.selectAddress(place)
 		mine := k.of.hello(k.peer.Name)
-		nc, theirs, err := k.of.call(ctx, k.peer.Member, &mine)
-		k.stand(&theirs, err)
+		nc, theirs, err := k.of.dialPeer(ctx, k.peer.Member, &mine)
+		k.recordStatus(&theirs, err)
 		if err == nil {
 			if told {
 				k.of.logger.Info("another node of the cluster answers again", "node", k.peer.Name, "address", k.peer.Address)
 			}
 			err = k.write(ctx, nc)
-			k.stand(&theirs, errEnded)
+			k.recordStatus(&theirs, errEnded)
 			k.of.drop(nc)
 			k.of.node.Unreachable(theirs.ID)
 			answered, told, attempt = time.Now(), false, 0
@@ -105,8 +105,8 @@ func (k *link) run(ctx context.Context) {
 	}
 }
 
-// seek has the node be looked for at one of the places where it may be, which are taken in turn.
-func (k *link) seek(place int) {
+// selectAddress chooses the address to dial; the candidates are tried in turn.
+func (k *link) selectAddress(place int) {
 	k.of.mu.Lock()
 	defer k.of.mu.Unlock()
 	places := k.places
@@ -118,8 +118,8 @@ func (k *link) seek(place int) {
 
 var errEnded = errors.New("the connection has ended")
 
-// stand notes how the node stands, after an answer or none.
-func (k *link) stand(theirs *Hello, away error) {
+// recordStatus records the result of a handshake, or the connection's failure.
+func (k *link) recordStatus(theirs *Hello, away error) {
 	l := k.of
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -128,7 +128,7 @@ func (k *link) stand(theirs *Hello, away error) {
 		k.peer.ID, k.peer.Log, k.peer.Duty = theirs.ID, theirs.Log, theirs.Duty
 	}
 	for len(k.waiting) > 0 {
-		l.lose(<-k.waiting)
+		l.reportLostSnapshot(<-k.waiting)
 	}
 	k.bytes.Store(0)
 }
@@ -145,7 +145,7 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 		case m = <-k.beats:
 		case m = <-k.waiting:
 			k.bytes.Add(-int64(m.Size()))
-			repeated = sent.again(&m)
+			repeated = sent.isDuplicate(&m)
 		case <-open.Done():
 			return nil
 		}
@@ -163,7 +163,7 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 		if len(buffer) > 2*togetherBytes && k.aside.CompareAndSwap(false, true) { // one entry may take 32 MiB
 			k.of.running.Go(func() {
 				defer k.aside.Store(false)
-				k.beat(open, to)
+				k.sendHeartbeats(open, to)
 			})
 		}
 		if err := writeAll(nc, buffer); err != nil {
@@ -176,11 +176,11 @@ func (k *link) write(ctx context.Context, nc net.Conn) error {
 	}
 }
 
-// beat sends heartbeats over a connection of their own: while a large entry is on its way, a slow network would keep them for longer than the
+// sendHeartbeats sends heartbeats over a connection of their own: while a large entry is on its way, a slow network would keep them for longer than the
 // others wait for a leader. They would elect another one, which has not got the entry, again and again.
-func (k *link) beat(ctx context.Context, to Member) {
+func (k *link) sendHeartbeats(ctx context.Context, to Member) {
 	mine := k.of.hello(to.Name)
-	nc, _, err := k.of.call(ctx, to, &mine)
+	nc, _, err := k.of.dialPeer(ctx, to, &mine)
 	if err != nil {
 		return // the next large entry tries again
 	}
@@ -214,8 +214,8 @@ type entries struct {
 	queued      int // so many messages had come when they were written
 }
 
-// again tells whether the next message only repeats them.
-func (e *entries) again(m *quorum.Message) bool {
+// isDuplicate tells whether the next message only repeats them.
+func (e *entries) isDuplicate(m *quorum.Message) bool {
 	early := e.queued > 0
 	e.queued = max(0, e.queued-1)
 	if m.Type != raftpb.MsgApp || len(m.Entries) == 0 {

@@ -144,11 +144,11 @@ func (l *Links) Send(m quorum.Message) {
 			return
 		}
 	}
-	l.lose(m)
+	l.reportLostSnapshot(m)
 }
 
-// lose tells the node of a snapshot that gets nowhere. Of other messages it need not know.
-func (l *Links) lose(m quorum.Message) {
+// reportLostSnapshot tells the node of a snapshot that gets nowhere. Of other messages it need not know.
+func (l *Links) reportLostSnapshot(m quorum.Message) {
 	if m.Type == raftpb.MsgSnap {
 		l.node.Sent(m.To, false)
 	}
@@ -166,7 +166,7 @@ func (l *Links) hello(to string) Hello {
 func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 	mine := l.hello(to.Name)
 	mine.Duty = duty
-	nc, theirs, err := l.call(ctx, to, &mine)
+	nc, theirs, err := l.dialPeer(ctx, to, &mine)
 	if err == nil {
 		l.drop(nc)
 	}
@@ -176,8 +176,8 @@ func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 // Itself tells whether an answer comes from this very process.
 func (l *Links) Itself(theirs *Hello) bool { return theirs.Process == l.process }
 
-// call connects to a node and introduces both.
-func (l *Links) call(ctx context.Context, to Member, mine *Hello) (nc net.Conn, theirs Hello, err error) {
+// dialPeer connects to a node and performs the handshake.
+func (l *Links) dialPeer(ctx context.Context, to Member, mine *Hello) (nc net.Conn, theirs Hello, err error) {
 	opening, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	if nc, err = l.dial(opening, "tcp", to.Address); err != nil {
@@ -187,7 +187,7 @@ func (l *Links) call(ctx context.Context, to Member, mine *Hello) (nc net.Conn, 
 		return nil, theirs, errors.Join(net.ErrClosed, nc.Close())
 	}
 	if !mine.Snapshot { // whose receiver may wait for its disk
-		endWhenSilent(nc, patience)
+		setUserTimeout(nc, patience)
 	}
 	if err = nc.SetDeadline(time.Now().Add(patience)); err == nil {
 		err = writeHello(nc, Opening, mine)
@@ -236,22 +236,22 @@ func (l *Links) Serve(nc net.Conn) error {
 		return errors.Join(net.ErrClosed, nc.Close())
 	}
 	in := bufio.NewReaderSize(nc, 64<<10)
-	theirs, err := l.welcome(nc, in)
+	theirs, err := l.acceptHandshake(nc, in)
 	if theirs == nil {
 		l.drop(nc)
-		return l.news(err)
+		return l.unlessLogged(err)
 	}
 	l.running.Go(func() {
 		defer l.drop(nc)
-		if err := l.news(l.listen(nc, in, theirs)); err != nil {
+		if err := l.unlessLogged(l.listen(nc, in, theirs)); err != nil {
 			l.logger.Warn("ended the connection of another node, which will call again", "reason", err)
 		}
 	})
 	return nil
 }
 
-// welcome answers a caller. It returns nil if there is nothing more to hear from it.
-func (l *Links) welcome(nc net.Conn, in *bufio.Reader) (*Hello, error) {
+// acceptHandshake answers a caller. It returns nil if there is nothing more to hear from it.
+func (l *Links) acceptHandshake(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 	if err := nc.SetDeadline(time.Now().Add(patience)); err != nil {
 		return nil, err
 	}
@@ -289,7 +289,7 @@ func (l *Links) welcome(nc net.Conn, in *bufio.Reader) (*Hello, error) {
 // listen takes what a caller has to say, until the connection ends.
 func (l *Links) listen(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	if theirs.Snapshot {
-		return l.takeSnapshot(nc, in, theirs)
+		return l.receiveSnapshot(nc, in, theirs)
 	}
 	l.called(theirs, 1)
 	defer l.called(theirs, -1)
@@ -354,11 +354,11 @@ func hasEnded(err error) bool {
 	return errors.As(err, &of) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)
 }
 
-// tellAgain is how often one reason is told; nodes try several times a second.
-const tellAgain = time.Minute
+// logInterval is how often one reason is told; nodes try several times a second.
+const logInterval = time.Minute
 
-// news returns err if it is some and was not told lately.
-func (l *Links) news(err error) error {
+// unlessLogged returns err, or nil if the same error was logged recently.
+func (l *Links) unlessLogged(err error) error {
 	if err == nil || !l.isNews(err.Error()) {
 		return nil
 	}
@@ -369,7 +369,7 @@ func (l *Links) isNews(about string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if now.Sub(l.told[about]) < tellAgain {
+	if now.Sub(l.told[about]) < logInterval {
 		return false
 	}
 	if len(l.told) > 64 { // reasons have what strangers send in them

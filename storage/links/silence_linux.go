@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// endWhenSilent has the system end a connection when the other end acknowledges nothing for a while. By itself the system
+// setUserTimeout has the system end a connection when the other end acknowledges nothing for a while. By itself the system
 // repeats what was lost ever more rarely: a node that was cut off for a minute would hear nothing for up to another one.
-func endWhenSilent(nc net.Conn, after time.Duration) {
+func setUserTimeout(nc net.Conn, after time.Duration) {
 	if secured, ok := nc.(interface{ NetConn() net.Conn }); ok {
 		nc = secured.NetConn()
 	}

@@ -21,7 +21,7 @@ func TestSilentConnectionsEnd(t *testing.T) {
 	} {
 		nc, err := net.Dial("tcp", l.Addr().String())
 		require.NoError(t, err)
-		endWhenSilent(wrap(nc), 5*time.Second)
+		setUserTimeout(wrap(nc), 5*time.Second)
 		raw, err := nc.(*net.TCPConn).SyscallConn()
 		require.NoError(t, err)
 		require.NoError(t, raw.Control(func(fd uintptr) {

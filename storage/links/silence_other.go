@@ -7,5 +7,5 @@ import (
 	"time"
 )
 
-// endWhenSilent leaves it to the system when a connection without answers ends.
+// setUserTimeout leaves it to the system when a connection without answers ends.
 func endWhenSilent(net.Conn, time.Duration) {}

@@ -39,7 +39,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	defer content.Close()
 	mine := l.hello(to.Name)
 	mine.Snapshot = true
-	nc, _, err := l.call(ctx, to, &mine)
+	nc, _, err := l.dialPeer(ctx, to, &mine)
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	if err != nil {
 		return err
 	}
-	out := &pieces{nc: nc}
+	out := &chunkWriter{nc: nc}
 	if err = writeAll(nc, frame); err == nil {
 		_, err = io.CopyBuffer(out, content, make([]byte, piece))
 	}
@@ -65,24 +65,24 @@ func (l *Links) copySnapshot(ctx context.Context, to Member, m *quorum.Message) 
 	return err
 }
 
-// pieces writes each piece after its length.
-type pieces struct{ nc net.Conn }
+// chunkWriter writes each piece after its length.
+type chunkWriter struct{ nc net.Conn }
 
-func (p *pieces) Write(b []byte) (int, error) {
+func (p *chunkWriter) Write(b []byte) (int, error) {
 	if err := writeAll(p.nc, binary.LittleEndian.AppendUint32(nil, uint32(len(b)))); err != nil {
 		return 0, err
 	}
 	return len(b), writeAll(p.nc, b)
 }
 
-// incoming reads pieces up to the empty one.
-type incoming struct {
+// chunkReader reads pieces up to the empty one.
+type chunkReader struct {
 	nc   net.Conn
 	in   *bufio.Reader
 	left int
 }
 
-func (r *incoming) Read(b []byte) (int, error) {
+func (r *chunkReader) Read(b []byte) (int, error) {
 	if err := r.nc.SetReadDeadline(time.Now().Add(2 * patience)); err != nil {
 		return 0, err
 	}
@@ -106,8 +106,8 @@ func (r *incoming) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// takeSnapshot takes what sendSnapshot sends.
-func (l *Links) takeSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
+// receiveSnapshot takes what sendSnapshot sends.
+func (l *Links) receiveSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) error {
 	m, err := l.read(in, theirs)
 	if err != nil {
 		if hasEnded(err) {
@@ -118,7 +118,7 @@ func (l *Links) takeSnapshot(nc net.Conn, in *bufio.Reader, theirs *Hello) error
 	if m.Type != raftpb.MsgSnap || m.Snapshot == nil {
 		return errors.New("a connection for a snapshot begins with another message")
 	}
-	if err := l.node.Arrive(m.Snapshot, &incoming{nc: nc, in: in}); err != nil {
+	if err := l.node.Arrive(m.Snapshot, &chunkReader{nc: nc, in: in}); err != nil {
 		if !l.isNews("a snapshot of " + theirs.Name) { // the reason may name a file, which is another one each time
 			return nil
 		}

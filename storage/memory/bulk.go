@@ -128,7 +128,7 @@ func (s *rowSet) add(row string, at int) {
 }
 
 // eachShared calls f with the rows of a set that others have, too, and their owners.
-func (l *locked) eachShared(set *rowSet, f func(row string, owner *txn)) {
+func (l *tableLocks) eachShared(set *rowSet, f func(row string, owner *txn)) {
 	if len(l.rows) < set.count {
 		for row, h := range l.rows {
 			if set.has(row, hash(row)) {
@@ -210,19 +210,19 @@ func (l *lockTable) releaseBulk(k *bulk) {
 		here := l.tables[at]
 		here.many = slices.DeleteFunc(here.many, func(other *rowSet) bool { return other == set })
 		l.count -= set.count - here.shared(set)
-		l.tidy(at, here)
+		l.dropIfEmpty(at, here)
 	}
 }
 
 // shared counts the rows of a set that its transaction has in other places, too.
-func (l *locked) shared(set *rowSet) int {
+func (l *tableLocks) shared(set *rowSet) int {
 	rows := make(map[string]struct{})
 	l.eachShared(set, func(row string, _ *txn) { rows[row] = struct{}{} })
 	return len(rows)
 }
 
 // partOf lists the rows of some slots that neither the map nor an earlier set has.
-func (l *locked) partOf(set *rowSet, slots []uint64) (part []heldRow) {
+func (l *tableLocks) partOf(set *rowSet, slots []uint64) (part []heldRow) {
 	place := slices.Index(l.many, set)
 	if place < 0 {
 		return nil // it was released

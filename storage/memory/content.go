@@ -18,7 +18,7 @@ type content struct {
 	order      buckets // by id
 	tombstones tombstones
 	notes      map[note]string // replaced, never changed
-	holdings   holdings
+	holdings   memoryUsage
 	lastID     int64
 	clock      int64 // the highest Batch.At
 	// snapshot, when not nil, is told of every change.
@@ -43,7 +43,7 @@ type txn struct {
 func newContent() *content {
 	c := &content{
 		locks: newLockTable(), due: dueIndex{newBuckets(byDue)}, order: newBuckets(byID),
-		tombstones: tombstones{cap: tombstoneCap}, holdings: holdings{of: make(map[string]*holding)},
+		tombstones: tombstones{cap: tombstoneCap}, holdings: memoryUsage{of: make(map[string]*holding)},
 	}
 	for i := range c.live {
 		c.live[i] = make(map[int64]*txn)
@@ -52,7 +52,7 @@ func newContent() *content {
 }
 
 // shardOf is the index of the shard for a transaction id.
-func shardOf(id int64) int { return int(spread(id) >> 56) }
+func shardOf(id int64) int { return int(hashID(id) >> 56) }
 
 // find returns the live transaction, or nil, and the id in its XID, or 0 when
 // the XID has none.
@@ -71,7 +71,7 @@ func (c *content) find(x string) (*txn, int64) {
 // batch that is still on its way.
 func (c *content) check(b *storage.Batch) error {
 	t, id := c.find(b.XID)
-	if t == nil && c.buried(id) || t != nil && t.state.Revision != b.Revision {
+	if t == nil && c.hasTombstone(id) || t != nil && t.state.Revision != b.Revision {
 		return storage.ErrMoved
 	}
 	return c.checkLocks(t, b)
@@ -103,9 +103,9 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	return nil
 }
 
-// buried tells whether id has a tombstone. An id later than all that were ever seen
+// hasTombstone tells whether id has a tombstone. An id later than all that were ever seen
 // has none.
-func (c *content) buried(id int64) bool {
+func (c *content) hasTombstone(id int64) bool {
 	return storage.LaterID(c.lastID, id) == c.lastID && c.tombstones.find(id) != 0
 }
 
@@ -178,7 +178,7 @@ func (c *content) checkBegin(b *storage.Batch, id int64) error {
 	if other := c.live[shardOf(id)][id]; other != nil {
 		return fmt.Errorf("%w: the id of %s belongs to %s: two coordinators use one identity", storage.ErrInvalidBatch, b.XID, other.state.XID)
 	}
-	if c.buried(id) {
+	if c.hasTombstone(id) {
 		return storage.ErrMoved
 	}
 	return nil

@@ -15,7 +15,7 @@ import (
 // lockTable maps each locked row to its holder. Rows are parts of the lock keys that name them, and the names of
 // resources and tables are there once: so a row takes no memory for a text of its own.
 type lockTable struct {
-	tables map[table]*locked // none is empty
+	tables map[table]*tableLocks // none is empty
 	count  int
 	// bulks are the rows that are kept as a whole, by branch.
 	bulks map[int64]*bulk
@@ -26,13 +26,13 @@ type lockTable struct {
 }
 
 func newLockTable() lockTable {
-	return lockTable{tables: make(map[table]*locked), bulks: make(map[int64]*bulk), bulkFrom: bulkKey}
+	return lockTable{tables: make(map[table]*tableLocks), bulks: make(map[int64]*bulk), bulkFrom: bulkKey}
 }
 
 type table struct{ resource, name string }
 
-// locked are the rows of a table that have holders. One transaction may have a row in several places.
-type locked struct {
+// tableLocks are the rows of a table that have holders. One transaction may have a row in several places.
+type tableLocks struct {
 	rows map[string]holder // by primary key
 	many []*rowSet         // of bulks, in the order in which they were locked
 }
@@ -69,7 +69,7 @@ func (l *lockTable) conflict(t *txn, resource, name, pk string) error {
 }
 
 // owner is the transaction that has a row, or nil.
-func (l *locked) owner(row string) *txn {
+func (l *tableLocks) owner(row string) *txn {
 	if h, held := l.rows[row]; held {
 		return h.txn
 	}
@@ -80,7 +80,7 @@ func (l *locked) owner(row string) *txn {
 }
 
 // firstOf returns the place of the first rowSet that has a row, or -1.
-func (l *locked) firstOf(row string) int {
+func (l *tableLocks) firstOf(row string) int {
 	if len(l.many) == 0 {
 		return -1
 	}
@@ -111,18 +111,18 @@ func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 }
 
 // at returns the place for locked rows of a table.
-func (l *lockTable) at(at table) *locked {
+func (l *lockTable) at(at table) *tableLocks {
 	here := l.tables[at]
 	if here == nil {
-		here = &locked{rows: make(map[string]holder)}
+		here = &tableLocks{rows: make(map[string]holder)}
 		at.name = strings.Clone(at.name) // the lock key may be long
 		l.tables[at] = here
 	}
 	return here
 }
 
-// tidy forgets a table without locks.
-func (l *lockTable) tidy(at table, here *locked) {
+// dropIfEmpty forgets a table without locks.
+func (l *lockTable) dropIfEmpty(at table, here *tableLocks) {
 	if len(here.rows)+len(here.many) == 0 {
 		delete(l.tables, at)
 	}
@@ -156,13 +156,13 @@ func (l *lockTable) release(b *storage.Branch) {
 		if here.firstOf(row) < 0 {
 			l.count--
 		}
-		l.tidy(at, here)
+		l.dropIfEmpty(at, here)
 		return nil
 	})
 }
 
 // holder describes who has a row: the first branch of its transaction that has locked it, and still does.
-func (l *lockTable) holder(here *locked, at table, row string) storage.Lock {
+func (l *lockTable) holder(here *tableLocks, at table, row string) storage.Lock {
 	h, held := here.rows[row]
 	if i := here.firstOf(row); i >= 0 {
 		set := here.many[i]
@@ -245,7 +245,7 @@ type heldRow struct {
 }
 
 // parts goes through the rows of a table, which may change between two parts.
-func (l *lockTable) parts(mu *sync.RWMutex, here *locked, at table) iter.Seq[[]heldRow] {
+func (l *lockTable) parts(mu *sync.RWMutex, here *tableLocks, at table) iter.Seq[[]heldRow] {
 	return func(yield func([]heldRow) bool) {
 		for part := range parts(mu, here.rows, func(row string, _ holder) heldRow { return heldRow{row, l.holder(here, at, row)} }) {
 			if !yield(part) {

@@ -141,7 +141,7 @@ func (g *cohort) alloc(slots int) {
 // slot is where id is, or the free slot where it belongs.
 func (g *cohort) slot(id int64) int {
 	mask := len(g.ids) - 1
-	i := int(spread(id)>>32) & mask
+	i := int(hashID(id)>>32) & mask
 	for g.ids[i] != 0 && g.ids[i] != id {
 		i = (i + 1) & mask
 	}
@@ -186,9 +186,9 @@ func (g *cohort) clone() *cohort {
 	return &c
 }
 
-// spread makes all bits of a transaction id count: their low bits alone are
+// hashID makes all bits of a transaction id count: their low bits alone are
 // often equal.
-func spread(id int64) uint64 {
+func hashID(id int64) uint64 {
 	x := uint64(id)
 	x ^= x >> 32
 	return x * 0x9E3779B97F4A7C15

@@ -15,7 +15,7 @@ import (
 )
 
 // compare answers ErrDiffers unless the destination holds just what the source holds.
-func (c *copying) compare(ctx context.Context) error {
+func (c *copier) compare(ctx context.Context) error {
 	if err := c.compareTransactions(ctx); err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func scan(ctx context.Context, store storage.Store) iter.Seq2[*storage.State, er
 	}
 }
 
-func (c *copying) compareTransactions(ctx context.Context) error {
+func (c *copier) compareTransactions(ctx context.Context) error {
 	next, stop := iter.Pull2(scan(ctx, c.to))
 	defer stop()
 	var a, b []byte
@@ -76,7 +76,7 @@ func (c *copying) compareTransactions(ctx context.Context) error {
 		}
 		a, b = storage.AppendState(a[:0], s), storage.AppendState(b[:0], t)
 		if !bytes.Equal(a, b) {
-			return fmt.Errorf("%w: transaction %s: at the source %+v, at the destination %+v", ErrDiffers, s.XID, shown(s), shown(t))
+			return fmt.Errorf("%w: transaction %s: at the source %+v, at the destination %+v", ErrDiffers, s.XID, redacted(s), redacted(t))
 		}
 		c.Progress.add(1)
 	}
@@ -89,8 +89,8 @@ func (c *copying) compareTransactions(ctx context.Context) error {
 	return nil
 }
 
-// shown is a transaction as an error may have it, without the credentials of databases.
-func shown(s *storage.State) storage.State {
+// redacted is a transaction as an error may have it, without the credentials of databases.
+func redacted(s *storage.State) storage.State {
 	t := *s
 	t.Branches = slices.Clone(s.Branches)
 	for i := range t.Branches {
@@ -99,7 +99,7 @@ func shown(s *storage.State) storage.State {
 	return t
 }
 
-func (c *copying) surplus(t *storage.State) error {
+func (c *copier) surplus(t *storage.State) error {
 	return fmt.Errorf("%w: the destination has transaction %s, and the source does not: a server used the source after an earlier attempt; empty the destination and copy again",
 		ErrDiffers, t.XID)
 }
@@ -118,7 +118,7 @@ func (d *digest) add(row storage.RowKey, l storage.Lock) {
 	}
 }
 
-func locksOf(ctx context.Context, store *patient) (d digest, err error) {
+func locksOf(ctx context.Context, store *retryingStore) (d digest, err error) {
 	err = store.scanLocks(ctx, func() { d = digest{} }, func(row storage.RowKey, l storage.Lock) bool {
 		d.add(row, l)
 		return true
@@ -126,7 +126,7 @@ func locksOf(ctx context.Context, store *patient) (d digest, err error) {
 	return d, err
 }
 
-func (c *copying) compareLocks(ctx context.Context) error {
+func (c *copier) compareLocks(ctx context.Context) error {
 	from, err := locksOf(ctx, c.from)
 	if err != nil {
 		return err
@@ -140,7 +140,7 @@ func (c *copying) compareLocks(ctx context.Context) error {
 }
 
 // findLock names a lock of the source that the destination does not have.
-func (c *copying) findLock(ctx context.Context) (found error) {
+func (c *copier) findLock(ctx context.Context) (found error) {
 	err := c.from.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		var held *storage.LockHeld
 		err := c.to.CheckLocks(ctx, "", []storage.RowKey{row})
@@ -153,7 +153,7 @@ func (c *copying) findLock(ctx context.Context) (found error) {
 	return errors.Join(found, err)
 }
 
-func (c *copying) compareNotes(ctx context.Context) error {
+func (c *copier) compareNotes(ctx context.Context) error {
 	for _, of := range copiedNotes {
 		from, err1 := c.from.Notes(ctx, of.kind)
 		to, err2 := c.to.Notes(ctx, of.kind)
@@ -173,7 +173,7 @@ func (c *copying) compareNotes(ctx context.Context) error {
 	return nil
 }
 
-func (c *copying) compareOutcomes(ctx context.Context) error {
+func (c *copier) compareOutcomes(ctx context.Context) error {
 	there := make(map[int64]storage.Tombstone)
 	err := c.to.outcomes(ctx, nil, func(g storage.Outcome) bool {
 		there[g.ID] = g.Tombstone

@@ -59,7 +59,7 @@ func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, er
 	if o.Progress == nil {
 		o.Progress = new(Progress)
 	}
-	c := &copying{from: &patient{from, "source", o.Patience, o.Progress}, to: &patient{to, "destination", o.Patience, o.Progress}, Options: o}
+	c := &copier{from: &retryingStore{from, "source", o.Patience, o.Progress}, to: &retryingStore{to, "destination", o.Patience, o.Progress}, Options: o}
 	content, err := c.run(ctx)
 	if err != nil {
 		return content, fmt.Errorf("%s: %w", o.Progress.stage(), err)
@@ -67,17 +67,17 @@ func Copy(ctx context.Context, from, to storage.Movable, o Options) (Content, er
 	return content, nil
 }
 
-// copying is one attempt.
-type copying struct {
+// copier is one attempt.
+type copier struct {
 	Options
-	from, to *patient
+	from, to *retryingStore
 	// present are the transactions that an earlier attempt has written.
 	present map[int64]struct{}
 }
 
-func (c *copying) run(ctx context.Context) (Content, error) {
+func (c *copier) run(ctx context.Context) (Content, error) {
 	c.Progress.enter(lookAtSource, 0)
-	if err := errors.Join(c.alone(ctx), Unfinished(ctx, c.from)); err != nil {
+	if err := errors.Join(c.checkExclusive(ctx), Unfinished(ctx, c.from)); err != nil {
 		return Content{}, err
 	}
 	content, err := c.from.look(ctx, c.Now)
@@ -108,16 +108,16 @@ func (c *copying) run(ctx context.Context) (Content, error) {
 	if err := c.compare(ctx); err != nil {
 		return content, err
 	}
-	if err := c.alone(ctx); err != nil {
+	if err := c.checkExclusive(ctx); err != nil {
 		return content, err
 	}
 	c.Progress.enter("finish", 0)
 	return content, c.to.PutNote(ctx, storage.Note{Kind: storage.NoteMove, Key: c.Source})
 }
 
-// alone refuses stores that somebody else uses.
-func (c *copying) alone(ctx context.Context) error {
-	for _, side := range []*patient{c.from, c.to} {
+// checkExclusive refuses stores that somebody else uses.
+func (c *copier) checkExclusive(ctx context.Context) error {
+	for _, side := range []*retryingStore{c.from, c.to} {
 		others, err := side.Others(ctx)
 		if err != nil {
 			return fmt.Errorf("the %s: %w", side.name, err)
@@ -138,7 +138,7 @@ func who(n storage.Node) string {
 }
 
 // claim marks the destination as an unfinished copy, unless it is one of this source.
-func (c *copying) claim(ctx context.Context) error {
+func (c *copier) claim(ctx context.Context) error {
 	marks, err := c.to.Notes(ctx, storage.NoteMove)
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func (c *copying) claim(ctx context.Context) error {
 
 // noLocks refuses a destination with locks, which may be of a transaction that
 // another program has not written down yet.
-func noLocks(ctx context.Context, store *patient) (held error) {
+func noLocks(ctx context.Context, store *retryingStore) (held error) {
 	err := store.scanLocks(ctx, nil, func(row storage.RowKey, l storage.Lock) bool {
 		held = fmt.Errorf("%w: it has row locks: %w; choose another, or empty it", ErrNotEmpty, &storage.LockHeld{Key: row, Holder: l})
 		return false
@@ -190,7 +190,7 @@ func Unfinished(ctx context.Context, store storage.Movable) error {
 }
 
 // transactions writes those that are not there yet.
-func (c *copying) transactions(ctx context.Context) error {
+func (c *copier) transactions(ctx context.Context) error {
 	w := newWriters(c.Parallel)
 	err := c.from.Scan(ctx, 0, func(s storage.State) bool {
 		if _, there := c.present[s.Global.ID]; there {
@@ -209,7 +209,7 @@ func (c *copying) transactions(ctx context.Context) error {
 	return errors.Join(err, w.wait())
 }
 
-func (c *copying) outcomes(ctx context.Context, total int64) error {
+func (c *copier) outcomes(ctx context.Context, total int64) error {
 	w := newWriters(c.Parallel)
 	begin := func() { c.Progress.enter("copy the outcomes of finished transactions", total) }
 	err := c.from.outcomes(ctx, begin, func(g storage.Outcome) bool {
@@ -234,7 +234,7 @@ var copiedNotes = []struct{ kind, name string }{
 	{storage.NotePeople, "list of accounts"}, {storage.NoteToken, "access token"},
 }
 
-func (c *copying) notes(ctx context.Context) error {
+func (c *copier) notes(ctx context.Context) error {
 	for _, of := range copiedNotes {
 		notes, err := c.from.Notes(ctx, of.kind)
 		for _, n := range notes {
@@ -248,7 +248,7 @@ func (c *copying) notes(ctx context.Context) error {
 }
 
 // withdrawTokens removes the access tokens that an earlier attempt has copied, and that were withdrawn at the source since.
-func (c *copying) withdrawTokens(ctx context.Context) error {
+func (c *copier) withdrawTokens(ctx context.Context) error {
 	if c.present == nil {
 		return nil
 	}
@@ -265,7 +265,7 @@ func (c *copying) withdrawTokens(ctx context.Context) error {
 
 // lastID keeps the destination from using an id again that the source has used for
 // something that is gone.
-func (c *copying) lastID(ctx context.Context) error {
+func (c *copier) lastID(ctx context.Context) error {
 	last, err := c.from.LastID(ctx)
 	if err != nil || last == 0 {
 		return err

@@ -14,8 +14,8 @@ type Leadership struct {
 	until atomic.Int64 // on the node's clock; 0 when it is over
 }
 
-// Holds tells whether no other node can lead at a time on the node's clock. What the node has
-// applied is the last word then.
+// Holds reports whether the lease is valid at now, on the node's clock. If so, no other node can lead, and the applied
+// state is current.
 func (l *Leadership) Holds(now time.Duration) bool { return now < time.Duration(l.until.Load()) }
 
 // Overdue is for how long another node may have led without this one having found out.
@@ -35,7 +35,8 @@ const (
 	promiseShare = 85
 )
 
-// promises is what a node knows of its own promise and of those of others.
+// promises is the basis of the leader lease: by accepting a leader's message, a follower promises not to vote for
+// promiseDuration.
 type promises struct {
 	// until is when this node may vote again; term, leader and asked are of the message that it
 	// has followed last.
@@ -43,27 +44,28 @@ type promises struct {
 	term   uint64
 	leader uint64
 	asked  time.Duration
-	// left is when the connection to that leader has ended, or 0; again is when this node stands for election once more, if it has.
-	left, again time.Duration
-	// heard has, while this node leads, for each other the newest of its own messages that the
+	// disconnectedAt is when the connection to that leader ended, or 0. nextCampaign is the earliest time to retry an election.
+	disconnectedAt, nextCampaign time.Duration
+	// acked has, while this node leads, for each other the newest of its own messages that the
 	// other has followed.
-	heard map[uint64]time.Duration
+	acked map[uint64]time.Duration
 }
 
-// promiseLasts is how long a promise does.
-func (n *Node) promiseLasts() time.Duration { return n.config.Timeout * promiseShare / 100 }
+// promiseDuration is how long a follower refuses to vote after a message from its leader. It exceeds the leader's
+// lease: see leaseShare.
+func (n *Node) promiseDuration() time.Duration { return n.config.Timeout * promiseShare / 100 }
 
-// follow notes that this node has followed a leader's message.
-func (n *Node) follow(m *Message) {
+// extendPromise records that this node has accepted a leader's message.
+func (n *Node) extendPromise(m *Message) {
 	p := &n.promises
-	p.until = n.now + n.promiseLasts()
+	p.until = n.now + n.promiseDuration()
 	if m.Term != p.term || m.From != p.leader {
-		p.term, p.leader, p.asked, p.left, p.again = m.Term, m.From, 0, 0, 0
+		p.term, p.leader, p.asked, p.disconnectedAt, p.nextCampaign = m.Term, m.From, 0, 0, 0
 	}
 	p.asked = max(p.asked, m.Asked)
 }
 
-// echo is what an answer to a leader says.
+// echo returns the timestamp that a response echoes to the leader, which counts its lease from it.
 func (p *promises) echo(to, term uint64) time.Duration {
 	if to != p.leader || term != p.term {
 		return 0
@@ -71,15 +73,15 @@ func (p *promises) echo(to, term uint64) time.Duration {
 	return p.asked
 }
 
-// alone tells whether nobody else can lead.
-func (n *Node) alone() bool {
+// isSoleVoter tells whether nobody else can lead.
+func (n *Node) isSoleVoter() bool {
 	members := &n.applied.Members
 	return len(members.Voters) == 1 && members.Voters[0] == n.config.ID && len(members.VotersOutgoing) == 0
 }
 
-// lease returns until when no other node can lead, as a majority of each group of voters has promised to follow this one.
-func (n *Node) lease() time.Duration {
-	if n.alone() {
+// leaseExpiry returns until when no other node can lead, as a majority of each group of voters has promised to follow this one.
+func (n *Node) leaseExpiry() time.Duration {
+	if n.isSoleVoter() {
 		return math.MaxInt64
 	}
 	members := &n.applied.Members
@@ -101,7 +103,7 @@ func (n *Node) majoritySince(voters []uint64) time.Duration {
 		if id == n.config.ID {
 			heard = append(heard, n.now)
 		} else {
-			heard = append(heard, n.promises.heard[id])
+			heard = append(heard, n.promises.acked[id])
 		}
 	}
 	slices.Sort(heard)
@@ -115,12 +117,12 @@ const silentAfter = 4
 // Silent lists the members that have followed nothing that this node has sent lately, though it leads. A frozen process or one whose
 // disk hangs keeps its connections.
 func (n *Node) Silent() (ids []uint64) {
-	if n.standing.Leads == nil {
+	if n.status.Leads == nil {
 		return nil
 	}
 	members := &n.applied.Members
 	for _, id := range slices.Concat(members.Voters, members.VotersOutgoing, members.Learners) {
-		if id != n.config.ID && n.now-max(n.since, n.promises.heard[id]) > silentAfter*n.config.Timeout {
+		if id != n.config.ID && n.now-max(n.leaderSince, n.promises.acked[id]) > silentAfter*n.config.Timeout {
 			ids = append(ids, id)
 		}
 	}

@@ -16,11 +16,11 @@ var ErrChanging = errors.New("the members of the cluster change already")
 // ChangeMembers proposes other members, among them at least one that votes. The change holds when it is applied, of which
 // World.Stands tells. Several at once go through a joint majority of the old and the new ones.
 func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
-	defer n.unreadable()
+	defer n.recoverRaftPanic()
 	switch {
-	case n.standing.Leads == nil:
+	case n.status.Leads == nil:
 		return ErrNotLeader
-	case n.changes():
+	case n.confChangePending():
 		return ErrChanging
 	}
 	if err := n.raw.ProposeConfChange(raftpb.ConfChangeV2{Changes: changes}); err != nil {
@@ -30,8 +30,8 @@ func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
 	return nil
 }
 
-// changes tells whether a change of members is under way.
-func (n *Node) changes() bool {
+// confChangePending tells whether a change of members is under way.
+func (n *Node) confChangePending() bool {
 	return n.changing || len(n.applied.Members.VotersOutgoing) > 0
 }
 
@@ -39,8 +39,8 @@ func (n *Node) changes() bool {
 // leader must not be stopped: the others might need the votes of nodes that have left.
 func (n *Node) Settled() bool {
 	away := n.Silent()
-	return !n.changes() && !slices.ContainsFunc(n.applied.Members.Voters, func(id uint64) bool {
-		return id != n.config.ID && n.promises.heard[id] <= n.changed && !slices.Contains(away, id)
+	return !n.confChangePending() && !slices.ContainsFunc(n.applied.Members.Voters, func(id uint64) bool {
+		return id != n.config.ID && n.promises.acked[id] <= n.changed && !slices.Contains(away, id)
 	})
 }
 
@@ -51,6 +51,6 @@ func (n *Node) applyChange(e *raftpb.Entry) error {
 	}
 	n.applied.Members = *n.raw.ApplyConfChange(change)
 	n.changed, n.changing = n.now, false
-	n.tell()
+	n.publishStatus()
 	return nil
 }

@@ -26,9 +26,9 @@ func toLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp
 }
 
-// afterWrite tells whether a message promises something that must be durable first. Whatever else a
+// needsDurableState tells whether a message promises something that must be durable first. Whatever else a
 // node has to say may leave while its own disk is still at work: the entries, for the others.
-func afterWrite(t raftpb.MessageType) bool {
+func needsDurableState(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
 		return true
@@ -43,10 +43,10 @@ func afterWrite(t raftpb.MessageType) bool {
 // betweenNodes tells whether nodes send each other such a message. Raft's library would also take others, such as a
 // request to give the lead away, of which the leader's lease would not know.
 func betweenNodes(t raftpb.MessageType) bool {
-	return afterWrite(t) || FromLeader(t) || t == raftpb.MsgTimeoutNow
+	return needsDurableState(t) || FromLeader(t) || t == raftpb.MsgTimeoutNow
 }
 
-// standsForElection tells whether a message asks for a vote though the leader has not given its lead to the sender.
-func standsForElection(m *Message) bool {
+// isUnforcedVoteRequest tells whether a message asks for a vote though the leader has not given its lead to the sender.
+func isUnforcedVoteRequest(m *Message) bool {
 	return (m.Type == raftpb.MsgVote || m.Type == raftpb.MsgPreVote) && string(m.Context) != "CampaignTransfer"
 }

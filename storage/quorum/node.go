@@ -15,7 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// World is what a node acts on. Its methods are called by Turn, and must not call the Node.
+// World is a node's transport and state machine. Its methods are called by Turn, and must not call the Node.
 type World interface {
 	// Send sends a message, or loses it.
 	Send(Message)
@@ -24,11 +24,11 @@ type World interface {
 	// Install replaces all that was applied by a snapshot that has arrived, and makes it the one to
 	// start from, durably.
 	Install(journal.Base) error
-	// Stands gets the node's place whenever that has changed.
+	// Stands is called whenever the node's status changes.
 	Stands(Standing)
 }
 
-// Standing is a node's place in its cluster.
+// Standing is a node's Raft status: term, leader and members.
 type Standing struct {
 	Term uint64
 	// Leader is the node that leads, or 0.
@@ -91,18 +91,18 @@ type Node struct {
 	state   raftpb.HardState
 	written time.Duration
 
-	standing Standing
-	leads    bool          // as Raft sees it
-	since    time.Duration // when the standing leadership began
-	// over: the leadership of this term was given away, and cannot be had again.
-	over     uint64
-	applied  journal.Base
-	snapshot journal.Base  // the newest one, which other nodes get
-	wanted   bool          // somebody needs a snapshot that there is not
-	failed   error         // why this node cannot go on
-	changing bool          // this leadership has a change of members in the log that is not applied
-	changed  time.Duration // when one was applied last
-	answered []uint64      // who has answered to a heartbeat since the last Turn
+	status      Standing
+	isLeader    bool          // as Raft sees it
+	leaderSince time.Duration // when the current leadership began
+	// transferredTerm: the leadership of this term was given away, and cannot be had again.
+	transferredTerm uint64
+	applied         journal.Base
+	snapshot        journal.Base  // the newest one, which other nodes get
+	snapshotWanted  bool          // a follower needs a snapshot that does not exist yet
+	failed          error         // why this node cannot go on
+	changing        bool          // this leadership has a change of members in the log that is not applied
+	changed         time.Duration // when one was applied last
+	answered        []uint64      // who has answered to a heartbeat since the last Turn
 }
 
 // Open starts a node from what its disk has.
@@ -111,13 +111,13 @@ func Open(config Config) (node *Node, err error) {
 	n := &Node{
 		config: config, now: config.Now, ticked: config.Now, snapshot: config.Snapshot,
 		// A node that restarts has forgotten whom it has promised to follow.
-		promises: promises{until: config.Now + config.Timeout, heard: map[uint64]time.Duration{}},
+		promises: promises{until: config.Now + config.Timeout, acked: map[uint64]time.Duration{}},
 	}
 	if n.applied, err = StartingPoint(config.Journal, config.Snapshot); err != nil {
 		return nil, err
 	}
 	defer func() {
-		if n.caught(recover()); n.failed != nil {
+		if n.failOnPanic(recover()); n.failed != nil {
 			node, err = nil, n.failed
 		}
 	}()
@@ -133,7 +133,7 @@ func Open(config Config) (node *Node, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("start Raft: %w", err)
 	}
-	n.tell()
+	n.publishStatus()
 	if n.state.Term <= firstTerm {
 		n.promises.until = 0 // it has never followed anybody
 		if slices.Contains(n.applied.Members.Voters, config.ID) {
@@ -149,8 +149,8 @@ var ErrNotLeader = errors.New("this node does not lead the cluster")
 // Propose has an entry written in the term of a leadership. Until that is over, of which World.Stands tells, these entries are applied
 // in this order and no others, as a leader alone makes those of its term. What becomes of the rest is decided elsewhere.
 func (n *Node) Propose(in *Leadership, data []byte) error {
-	defer n.unreadable()
-	if in == nil || in != n.standing.Leads {
+	defer n.recoverRaftPanic()
+	if in == nil || in != n.status.Leads {
 		return ErrNotLeader
 	}
 	if err := n.raw.Propose(data); err != nil {
@@ -161,12 +161,12 @@ func (n *Node) Propose(in *Leadership, data []byte) error {
 
 // Receive takes a message from another node.
 func (n *Node) Receive(m Message, now time.Duration) {
-	defer n.unreadable()
+	defer n.recoverRaftPanic()
 	n.now = max(n.now, now)
 	if m.To != n.config.ID || !betweenNodes(m.Type) {
 		return
 	}
-	if standsForElection(&m) {
+	if isUnforcedVoteRequest(&m) {
 		// Raft refuses, too, while it knows of a leader. But it forgets its leader when anyone
 		// tells it of a higher term, and the promise to the leader is for a time.
 		if n.now < n.promises.until {
@@ -174,8 +174,8 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		}
 		_ = n.raw.ForgetLeader() // Raft counts ticks, which may go on for a moment
 	}
-	if toLeader(m.Type) && n.leads && m.Term == n.standing.Term && m.Echo > n.promises.heard[m.From] {
-		n.promises.heard[m.From] = m.Echo
+	if toLeader(m.Type) && n.isLeader && m.Term == n.status.Term && m.Echo > n.promises.acked[m.From] {
+		n.promises.acked[m.From] = m.Echo
 	}
 	if m.Type == raftpb.MsgHeartbeatResp && m.Term == n.state.Term {
 		if slices.Contains(n.answered, m.From) {
@@ -190,12 +190,12 @@ func (n *Node) Receive(m Message, now time.Duration) {
 		return
 	}
 	if n.contradicts(&m) {
-		n.caught(contradiction(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
+		n.failOnPanic(contradiction(fmt.Sprintf("entry %d is of term %d there", m.Index, m.LogTerm)))
 		return
 	}
 	_ = n.raw.Step(m.Message) // which only refuses answers of nodes that take no part any more
 	if status := n.raw.BasicStatus(); FromLeader(m.Type) && status.Lead == m.From && status.Term == m.Term {
-		n.follow(&m)
+		n.extendPromise(&m)
 	}
 }
 
@@ -203,7 +203,7 @@ func (n *Node) Receive(m Message, now time.Duration) {
 func (n *Node) Unreachable(id uint64) {
 	n.raw.ReportUnreachable(id)
 	if id == n.promises.leader {
-		n.promises.left = n.now
+		n.promises.disconnectedAt = n.now
 	}
 }
 
@@ -232,7 +232,7 @@ func (n *Node) Behind(behind map[uint64]uint64) {
 }
 
 // WantsSnapshot tells whether another node needs a snapshot, and there is none that it would take.
-func (n *Node) WantsSnapshot() bool { return n.wanted }
+func (n *Node) WantsSnapshot() bool { return n.snapshotWanted }
 
 // Snapshot is the end of the newest one.
 func (n *Node) Snapshot() journal.Base { return n.snapshot }
@@ -240,7 +240,7 @@ func (n *Node) Snapshot() journal.Base { return n.snapshot }
 // Compact takes note of a durable snapshot, and forgets the log up to the one before it: a node that has missed less needs none.
 func (n *Node) Compact(snapshot journal.Base) error {
 	before := n.snapshot
-	n.wanted = false
+	n.snapshotWanted = false
 	if snapshot.Index <= before.Index {
 		return nil // a leader's has come in the meantime
 	}
@@ -248,29 +248,29 @@ func (n *Node) Compact(snapshot journal.Base) error {
 	return n.config.Journal.Compact(before.Index)
 }
 
-// Transfer has another voter lead. This node stops at once to be sure of its lead, and does not lead on in
-// this term even if the other one does not take it.
+// Transfer transfers the leadership to another voter. This node gives up its lease at once, and does not lead again in
+// this term even if the transfer fails.
 func (n *Node) Transfer(to uint64) error {
-	defer n.unreadable()
-	if n.standing.Leads == nil || n.raw.BasicStatus().RaftState != raft.StateLeader {
+	defer n.recoverRaftPanic()
+	if n.status.Leads == nil || n.raw.BasicStatus().RaftState != raft.StateLeader {
 		return ErrNotLeader // a message since the last Turn may have ended it
 	}
 	if to == n.config.ID || !slices.Contains(n.applied.Members.Voters, to) {
 		return fmt.Errorf("node %d cannot lead: it is not another voting member", to)
 	}
-	if n.changes() || n.promises.heard[to] <= n.changed {
+	if n.confChangePending() || n.promises.acked[to] <= n.changed {
 		return ErrChanging // the next leader would need the votes of nodes that have left, and perhaps that of this one, which may end
 	}
 	n.endLeadership()
-	n.over = n.standing.Term
+	n.transferredTerm = n.status.Term
 	n.raw.TransferLeader(to)
 	return nil
 }
 
-// Wake is when Turn is to be called at the latest.
+// Wake returns the deadline for the next call of Turn.
 func (n *Node) Wake() time.Duration {
 	wake := n.ticked + n.tick()
-	if at, stands := n.standsAt(); stands {
+	if at, stands := n.electionDeadline(); stands {
 		wake = min(wake, at)
 	}
 	return wake
@@ -278,11 +278,11 @@ func (n *Node) Wake() time.Duration {
 
 func (n *Node) tick() time.Duration { return n.config.Timeout / electionTicks }
 
-// Turn does all that follows from what has happened: it writes once or twice, sends, and applies. After an
-// error the node is to be closed; nothing that had failed was acknowledged.
+// Turn advances Raft's clock and processes every Ready: it persists, sends and applies. After an error the node is to
+// be closed; nothing that had failed was acknowledged.
 func (n *Node) Turn(now time.Duration) (err error) {
 	defer func() {
-		if n.caught(recover()); n.failed != nil {
+		if n.failOnPanic(recover()); n.failed != nil {
 			err = n.failed
 		}
 	}()
@@ -298,27 +298,28 @@ func (n *Node) Turn(now time.Duration) (err error) {
 		}
 		n.raw.Tick()
 	}
-	n.succeed()
-	if n.leads && n.over == n.standing.Term {
+	n.maybeCampaign()
+	if n.isLeader && n.transferredTerm == n.status.Term {
 		n.leaveTerm()
 	}
 	for n.raw.HasReady() {
-		if err := n.handle(n.raw.Ready()); err != nil {
+		if err := n.handleReady(n.raw.Ready()); err != nil {
 			return err
 		}
 	}
-	n.renew()
+	n.renewLease()
 	if n.now-n.written >= n.config.Timeout {
-		return n.remember(n.state.Commit) // nothing else is written that could take the commit index along
+		return n.persistCommit(n.state.Commit) // nothing else is written that could take the commit index along
 	}
 	return nil
 }
 
-// Stop is the last call. When the node starts again it has applied what it has now, even if no other node runs.
-func (n *Node) Stop() error { return n.remember(n.state.Commit) }
+// Stop persists the commit index, and must be the last call. After a restart the node applies the same entries, even if
+// no other node runs.
+func (n *Node) Stop() error { return n.persistCommit(n.state.Commit) }
 
-// remember writes the commit index, unless it was written when it was that of an entry or a later one.
-func (n *Node) remember(entry uint64) error {
+// persistCommit writes the commit index, unless the stored one already covers entry.
+func (n *Node) persistCommit(entry uint64) error {
 	if n.config.Journal.State().Commit >= entry {
 		return nil
 	}
@@ -341,14 +342,14 @@ func (n *Node) leaveTerm() {
 	for _, id := range n.applied.Members.Voters {
 		if id != n.config.ID {
 			// This is what a follower answers that has seen a later term.
-			_ = n.raw.Step(raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: id, To: n.config.ID, Term: n.standing.Term + 1})
+			_ = n.raw.Step(raftpb.Message{Type: raftpb.MsgHeartbeatResp, From: id, To: n.config.ID, Term: n.status.Term + 1})
 			return
 		}
 	}
 }
 
-func (n *Node) handle(ready raft.Ready) error {
-	n.stand(&ready)
+func (n *Node) handleReady(ready raft.Ready) error {
+	n.updateStatus(&ready)
 	n.send(ready.Messages, false)
 	if err := n.write(&ready); err != nil {
 		return err
@@ -379,7 +380,7 @@ func (n *Node) write(ready *raft.Ready) error {
 			return err
 		}
 		n.snapshot, n.applied = base, base
-		n.tell()
+		n.publishStatus()
 	}
 	if len(ready.Entries) > 0 || ready.MustSync {
 		return n.append(ready.Entries)
@@ -388,7 +389,7 @@ func (n *Node) write(ready *raft.Ready) error {
 	// has written, and the directories that have left may be lost by then. A leader counts on that as soon as this node answers.
 	for _, e := range ready.CommittedEntries {
 		if e.Type == raftpb.EntryConfChangeV2 {
-			if err := n.remember(e.Index); err != nil {
+			if err := n.persistCommit(e.Index); err != nil {
 				return err
 			}
 		}
@@ -413,11 +414,11 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 			if err := n.applyChange(e); err != nil {
 				return err
 			}
-		case n.leads && e.Term == n.standing.Term && n.standing.Leads == nil && n.over != e.Term:
+		case n.isLeader && e.Term == n.status.Term && n.status.Leads == nil && n.transferredTerm != e.Term:
 			// The first entry of this node's term: all that was committed before is applied.
-			n.standing.Leads, n.since, n.changing = &Leadership{Term: e.Term}, n.now, false
-			n.renew()
-			n.tell()
+			n.status.Leads, n.leaderSince, n.changing = &Leadership{Term: e.Term}, n.now, false
+			n.renewLease()
+			n.publishStatus()
 		default: // an empty entry stands for a change of members that Raft's library has refused
 			n.changing = false
 		}
@@ -431,7 +432,7 @@ func (n *Node) apply(entries []raftpb.Entry) error {
 // send sends those messages that may leave before the write, or the others.
 func (n *Node) send(messages []raftpb.Message, written bool) {
 	for _, m := range messages {
-		if afterWrite(m.Type) != written {
+		if needsDurableState(m.Type) != written {
 			continue
 		}
 		envelope := Message{Message: m}
@@ -445,45 +446,45 @@ func (n *Node) send(messages []raftpb.Message, written bool) {
 	}
 }
 
-// stand takes note of the term and its leader.
-func (n *Node) stand(ready *raft.Ready) {
+// updateStatus records the term and the leader of a Ready.
+func (n *Node) updateStatus(ready *raft.Ready) {
 	if !raft.IsEmptyHardState(ready.HardState) {
 		n.state = ready.HardState
 	}
-	begins := n.state.Term > n.standing.Term
+	begins := n.state.Term > n.status.Term
 	if begins {
 		n.endLeadership()
-		n.standing.Term = n.state.Term
-		clear(n.promises.heard)
+		n.status.Term = n.state.Term
+		clear(n.promises.acked)
 	}
 	if s := ready.SoftState; s != nil {
-		if n.leads = s.RaftState == raft.StateLeader; !n.leads {
+		if n.isLeader = s.RaftState == raft.StateLeader; !n.isLeader {
 			n.endLeadership()
 		}
-		n.standing.Leader = s.Lead
+		n.status.Leader = s.Lead
 	}
 	if begins || ready.SoftState != nil {
-		n.tell()
+		n.publishStatus()
 	}
 }
 
-// endLeadership has the node be sure of nothing, before anyone can hear of it.
+// endLeadership revokes the lease. It must run before any message reveals that this node has stepped down.
 func (n *Node) endLeadership() {
-	if n.standing.Leads != nil {
-		n.standing.Leads.until.Store(0)
-		n.standing.Leads = nil
-		n.tell()
+	if n.status.Leads != nil {
+		n.status.Leads.until.Store(0)
+		n.status.Leads = nil
+		n.publishStatus()
 	}
 }
 
-func (n *Node) tell() {
-	n.standing.Members = n.applied.Members
-	n.config.World.Stands(n.standing)
+func (n *Node) publishStatus() {
+	n.status.Members = n.applied.Members
+	n.config.World.Stands(n.status)
 }
 
-// renew prolongs the lease by what the others have answered.
-func (n *Node) renew() {
-	if l := n.standing.Leads; l != nil {
-		l.until.Store(int64(n.lease()))
+// renewLease extends the lease according to the followers' responses.
+func (n *Node) renewLease() {
+	if l := n.status.Leads; l != nil {
+		l.until.Store(int64(n.leaseExpiry()))
 	}
 }

@@ -185,7 +185,7 @@ func TestWhoIsLeftAloneLeadsAtOnce(t *testing.T) {
 		require.NoError(t, leader.node.ChangeMembers(
 			raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[0].id}, raftpb.ConfChangeSingle{Type: raftpb.ConfChangeRemoveNode, NodeID: others[1].id}))
 	})
-	for !leader.node.alone() {
+	for !leader.node.isSoleVoter() {
 		w.step(t, time.Millisecond)
 	}
 	for _, m := range w.nodes {
@@ -390,15 +390,15 @@ func TestTheEndOfAConnectionBreaksNoPromise(t *testing.T) {
 
 // While members change, either group could elect a leader of its own.
 func TestBothMajoritiesPromiseWhileMembersChange(t *testing.T) {
-	n := Node{config: Config{ID: 1}, now: 10, promises: promises{heard: map[uint64]time.Duration{2: 9, 3: 9, 4: 1, 5: 1}}}
+	n := Node{config: Config{ID: 1}, now: 10, promises: promises{acked: map[uint64]time.Duration{2: 9, 3: 9, 4: 1, 5: 1}}}
 	n.applied.Members = raftpb.ConfState{Voters: []uint64{1, 2, 3}, VotersOutgoing: []uint64{1, 4, 5}}
-	require.EqualValues(t, 1, n.lease())
+	require.EqualValues(t, 1, n.leaseExpiry())
 }
 
 func TestSilentMembers(t *testing.T) {
 	const timeout, led = time.Second, 10 * time.Second
-	n := Node{config: Config{ID: 1, Timeout: timeout}, since: led, promises: promises{heard: map[uint64]time.Duration{2: led + 3*timeout, 4: led + timeout}}}
-	n.standing.Leads = new(Leadership)
+	n := Node{config: Config{ID: 1, Timeout: timeout}, leaderSince: led, promises: promises{acked: map[uint64]time.Duration{2: led + 3*timeout, 4: led + timeout}}}
+	n.status.Leads = new(Leadership)
 	n.applied.Members = raftpb.ConfState{Voters: []uint64{1, 2, 3}, Learners: []uint64{4}}
 	n.now = led + silentAfter*timeout
 	require.Empty(t, n.Silent(), "a leader waits for the first answers")

@@ -60,7 +60,7 @@ func (s *logStorage) LastIndex() (uint64, error)    { return s.config.Journal.La
 // take it, as it does not name that node.
 func (s *logStorage) Snapshot() (raftpb.Snapshot, error) {
 	if s.snapshot.Index == 0 || s.snapshot.Members.Equivalent(s.applied.Members) != nil {
-		s.wanted = true
+		s.snapshotWanted = true
 		return raftpb.Snapshot{}, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	return raftpb.Snapshot{Metadata: raftpb.SnapshotMetadata{Index: s.snapshot.Index, Term: s.snapshot.Term, ConfState: s.snapshot.Members}}, nil
@@ -84,12 +84,12 @@ func (n *Node) contradicts(m *Message) bool {
 	return err == nil && term != m.LogTerm
 }
 
-// unreadable is deferred by what may read the log, or compare it with the leader's. Raft's library panics if it cannot go
+// recoverRaftPanic is deferred by what may read the log, or compare it with the leader's. Raft's library panics if it cannot go
 // on; the next call of Turn returns an error instead.
-func (n *Node) unreadable() { n.caught(recover()) }
+func (n *Node) recoverRaftPanic() { n.failOnPanic(recover()) }
 
-// caught makes an error of a panic of Raft's library.
-func (n *Node) caught(cause any) {
+// failOnPanic makes an error of a panic of Raft's library.
+func (n *Node) failOnPanic(cause any) {
 	if cause == nil || n.failed != nil { // by the disk, of which the library knows only that something failed
 		return
 	}

@@ -65,9 +65,9 @@ var refusals = []struct {
 	{"ERR max number of clients", absent},
 }
 
-// meaning tells what an error means. Errors of the network after a connection was there
+// classifyError tells what an error means. Errors of the network after a connection was there
 // leave open what happened.
-func meaning(err error) failure {
+func classifyError(err error) failure {
 	var answer goredis.Error
 	if errors.As(err, &answer) {
 		text := answer.Error()

@@ -43,8 +43,8 @@ func (c *cache) drop(x string) {
 	delete(c.records, x)
 }
 
-// doubt forgets everything, and from now on takes nothing that was decided before.
-func (c *cache) doubt() {
+// invalidate forgets everything, and from now on takes nothing that was decided before.
+func (c *cache) invalidate() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.records)

@@ -17,8 +17,8 @@ func wrongType(key string, err error) error {
 	return fmt.Errorf("%w: %s, which must be a hash, or the list of its branches has another type: restore it: %w", storage.ErrDamaged, key, err)
 }
 
-// lookAgain resumes the damaged transactions whose record has been corrected or removed.
-func (s *Store) lookAgain(ctx context.Context) error {
+// recheckDamaged resumes the damaged transactions whose record has been corrected or removed.
+func (s *Store) recheckDamaged(ctx context.Context) error {
 	members := s.damages.Some(scanPage)
 	if len(members) == 0 {
 		return nil

@@ -90,9 +90,9 @@ func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 	return false, s.server.client.Load().Unlink(ctx, s.keys.seataLists()...).Err()
 }
 
-// takeUp takes up what another program left under Seata's keys, and tells how many
+// adoptAll takes up what another program left under Seata's keys, and tells how many
 // transactions that was.
-func (s *Store) takeUp(ctx context.Context) (found int, err error) {
+func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
 		n, err := s.takeUpList(ctx, s.keys.status(status))
 		if found += n; err != nil {

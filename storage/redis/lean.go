@@ -126,7 +126,7 @@ func (s *Store) expandPage(ctx context.Context, records []*record) error {
 	pipe := s.server.client.Load().Pipeline()
 	var all []run
 	for part := range slices.Chunk(requests, maxExpand) {
-		all = append(all, run{part, applying(ctx, part)})
+		all = append(all, run{part, applyCommand(ctx, part)})
 		_ = pipe.Process(ctx, all[len(all)-1].cmd) // only queues
 	}
 	if _, err := pipe.Exec(ctx); err != nil {

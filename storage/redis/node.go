@@ -193,7 +193,7 @@ func (n *node) Live(ctx context.Context) ([]storage.Node, error) {
 }
 
 // Tend implements shared.Leases.
-func (n *node) Tend(ctx context.Context) error { return n.s.lookAgain(ctx) }
+func (n *node) Tend(ctx context.Context) error { return n.s.recheckDamaged(ctx) }
 
 // leave gives the worker id back.
 func (n *node) leave() error {
@@ -201,9 +201,9 @@ func (n *node) leave() error {
 	return err
 }
 
-// part gives the worker id back unless this is the last node. Of several that go at the same
+// leaveUnlessLast gives the worker id back unless this is the last node. Of several that go at the same
 // moment one is the last.
-func (n *node) part() (last bool, err error) { return n.giveBack("part") }
+func (n *node) leaveUnlessLast() (last bool, err error) { return n.giveBack("part") }
 
 func (n *node) giveBack(how string) (last bool, err error) {
 	if n.Err() != nil {

@@ -66,7 +66,7 @@ func (s *Store) writeNote(ctx context.Context, kind string, args []string) error
 // to have it.
 func (s *Store) write(ctx context.Context, sc script, key string, args ...string) (reply any, err error) {
 	var short error
-	err = s.server.try(ctx, func(c *goredis.Client) error {
+	err = s.server.withRetry(ctx, func(c *goredis.Client) error {
 		pipe := c.Pipeline()
 		cmd := sc.call(ctx, key, args)
 		_ = pipe.Process(ctx, cmd) // only queues
@@ -76,7 +76,7 @@ func (s *Store) write(ctx context.Context, sc script, key string, args ...string
 		return cmd.Err()
 	})
 	if err != nil {
-		return nil, meaning(err).storeError(err)
+		return nil, classifyError(err).storeError(err)
 	}
 	return reply, short
 }
@@ -137,7 +137,7 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 		if err := s.open(ctx); err != nil {
 			return nil, err
 		}
-		reply, err := s.server.eval(ctx, groupsScript, s.keys.notes(), cursor, globbed(prefix)+"*", strconv.Itoa(groupsPage))
+		reply, err := s.server.eval(ctx, groupsScript, s.keys.notes(), cursor, escapeGlob(prefix)+"*", strconv.Itoa(groupsPage))
 		if err != nil {
 			return nil, err
 		}
@@ -161,8 +161,8 @@ func (s *Store) groups(ctx context.Context) (groups []storage.Note, err error) {
 	}
 }
 
-// globbed is text as a pattern of Redis that only it matches.
-func globbed(text string) string {
+// escapeGlob is text as a pattern of Redis that only it matches.
+func escapeGlob(text string) string {
 	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`, `]`, `\]`).Replace(text)
 }
 

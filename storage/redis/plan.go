@@ -27,7 +27,7 @@ var ErrTooManyRows error = storage.Unfit(fmt.Sprintf("more than %d row locks in 
 type plan struct {
 	keys
 	key   string // the transaction's hash
-	words words
+	words packedArgs
 	// wanted are the rows that must be free, in the order of the words.
 	wanted []storage.RowKey
 	// next is what the transaction is when the Batch has been applied.
@@ -61,7 +61,7 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	if err != nil {
 		return nil, err
 	}
-	after := before.then(b, next, batch)
+	after := before.successor(b, next, batch)
 	if len(wanted) > 0 && len(after.held) > maxRows { // what is locked must always be freed
 		return nil, fmt.Errorf("%s: %w", b.XID, ErrTooManyRows)
 	}

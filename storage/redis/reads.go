@@ -304,7 +304,7 @@ func (s *Store) readPage(ctx context.Context, members []string) ([]*record, erro
 		if err == nil || errors.Is(wrongType("", err), storage.ErrDamaged) {
 			break
 		}
-		if tries == maxTries || meaning(err) != forgotten {
+		if tries == maxTries || classifyError(err) != forgotten {
 			return nil, err
 		}
 		if err := loadScripts(ctx, client); err != nil {
@@ -377,13 +377,13 @@ func (s *Store) LastID(ctx context.Context) (int64, error) {
 
 // Stats implements storage.Store.
 func (s *Store) Stats() storage.Stats {
-	stats := s.counted.Stats(s.cfg.Timeout, s.Ready() == nil, s.ask)
+	stats := s.counted.Stats(s.cfg.Timeout, s.Ready() == nil, s.queryCounts)
 	stats.Damaged = int64(s.damages.Count())
 	return stats
 }
 
-// ask counts what Redis holds.
-func (s *Store) ask(ctx context.Context) (stats storage.Stats, err error) {
+// queryCounts counts what Redis holds.
+func (s *Store) queryCounts(ctx context.Context) (stats storage.Stats, err error) {
 	pipe := s.server.client.Load().Pipeline()
 	globals, tombstones := pipe.ZCard(ctx, s.keys.live()), pipe.ZCard(ctx, s.keys.tombstones())
 	counted := s.counts(ctx, pipe)

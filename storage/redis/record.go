@@ -232,8 +232,8 @@ func sameHeld(b *storage.Batch) bool {
 	return len(b.Add)+len(b.Unlock)+len(b.Remove) == 0 && !b.UnlockAll && b.Finish == nil
 }
 
-// then is the record after a Batch that leads to next.
-func (r *record) then(b *storage.Batch, next *storage.State, token string) *record {
+// successor is the record after a Batch that leads to next.
+func (r *record) successor(b *storage.Batch, next *storage.State, token string) *record {
 	n := &record{State: *next, created: r.created, held: r.held, lean: (r.lean || !r.Exists()) && len(next.Branches) <= maxLean}
 	if !n.lean {
 		n.listed = len(next.Branches)

@@ -12,10 +12,10 @@ import (
 // script is a Lua script that Redis knows by its digest.
 type script struct{ text, digest string }
 
-// whole begins each script. While a cluster moves a slot from one node to another, key by
+// scriptPrelude begins each script. While a cluster moves a slot from one node to another, key by
 // key, a script would fail in its middle at the first key that has gone, or is new. This
 // key never is there: the script fails before it has written anything.
-const whole = "do local tag = string.match(KEYS[1], '^{.-}') if tag then redis.call('EXISTS', tag .. 'QIAO_NEVER') end end\n"
+const scriptPrelude = "do local tag = string.match(KEYS[1], '^{.-}') if tag then redis.call('EXISTS', tag .. 'QIAO_NEVER') end end\n"
 
 // newScript gives a script its first line. With flags Redis checks before the script
 // runs what would otherwise stop it in the middle: that this is a primary, that the
@@ -25,7 +25,7 @@ func newScript(flags, body string) script {
 	if flags != "" {
 		first = "#!lua flags=" + flags + "\n"
 	}
-	text := first + whole + body
+	text := first + scriptPrelude + body
 	sum := sha1.Sum([]byte(text)) // what Redis names scripts by
 	return script{text, hex.EncodeToString(sum[:])}
 }
@@ -103,8 +103,8 @@ func (s script) call(ctx context.Context, key string, args []string) *goredis.Cm
 	return goredis.NewCmd(ctx, words...)
 }
 
-// applying is the command that applies Batches of one kind: all add something, or none.
-func applying(ctx context.Context, requests []*request) *goredis.Cmd {
+// applyCommand is the command that applies Batches of one kind: all add something, or none.
+func applyCommand(ctx context.Context, requests []*request) *goredis.Cmd {
 	sc := decideScript
 	if requests[0].adds {
 		sc = applyScript

@@ -54,7 +54,7 @@ func TestEachConnectionAsksForThePassword(t *testing.T) {
 	server.Do(t, "ACL SETUSER qiao resetpass >another")
 	server.Do(t, "CLIENT KILL TYPE normal")
 	require.Eventually(t, func() bool {
-		_, err := s.ask(t.Context())
+		_, err := s.queryCounts(t.Context())
 		return err != nil && strings.Contains(err.Error(), "WRONGPASS")
 	}, patience, time.Millisecond)
 	err := s.Apply(t.Context(), begun(300))

@@ -70,7 +70,7 @@ func (s *server) options(address string) *goredis.Options {
 		ContextTimeoutEnabled: true, PoolSize: s.cfg.Connections + readers, Protocol: 2, DisableIdentity: true,
 		ReadBufferSize: 64 << 10, WriteBufferSize: 64 << 10,
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
-		OnConnect:                s.meet,
+		OnConnect:                s.onConnect,
 	}
 	if s.cfg.PasswordNow != nil {
 		o.CredentialsProviderContext = func(context.Context) (string, string, error) {
@@ -96,8 +96,8 @@ func (s *server) failoverOptions() *goredis.FailoverOptions {
 	}
 }
 
-// meet looks at the Redis behind a new connection, before anything else is sent.
-func (s *server) meet(ctx context.Context, conn *goredis.Conn) error {
+// onConnect looks at the Redis behind a new connection, before anything else is sent.
+func (s *server) onConnect(ctx context.Context, conn *goredis.Conn) error {
 	text, err := conn.Info(ctx, "everything").Result()
 	var answer goredis.Error
 	if errors.As(err, &answer) && strings.HasPrefix(answer.Error(), "NOPERM") {
@@ -184,15 +184,15 @@ func (s *server) ask(ctx context.Context, seed string) (address string, err erro
 		}
 		for _, node := range shard.Nodes {
 			if node.Role == "master" && node.Health == "online" {
-				return besides(node.Endpoint, node.Port, seed)
+				return completeAddress(node.Endpoint, node.Port, seed)
 			}
 		}
 	}
 	return "", fmt.Errorf("no node has slot %d", slot)
 }
 
-// besides completes the address of a node by the one that told it.
-func besides(host string, port int64, seed string) (string, error) {
+// completeAddress completes the address of a node by the one that told it.
+func completeAddress(host string, port int64, seed string) (string, error) {
 	if host == "" || host == "?" {
 		var err error
 		if host, _, err = net.SplitHostPort(seed); err != nil {
@@ -234,7 +234,7 @@ func (s *server) close() error {
 
 // eval runs a script that may be run again.
 func (s *server) eval(ctx context.Context, sc script, key string, args ...string) (reply any, err error) {
-	err = s.try(ctx, func(c *goredis.Client) error {
+	err = s.withRetry(ctx, func(c *goredis.Client) error {
 		cmd := sc.call(ctx, key, args)
 		err := c.Process(ctx, cmd)
 		if errors.Is(err, goredis.Nil) {
@@ -246,8 +246,8 @@ func (s *server) eval(ctx context.Context, sc script, key string, args ...string
 	return reply, err
 }
 
-// try has f called until it succeeds, or fails for a reason that stays.
-func (s *server) try(ctx context.Context, f func(c *goredis.Client) error) error {
+// withRetry has f called until it succeeds, or fails for a reason that stays.
+func (s *server) withRetry(ctx context.Context, f func(c *goredis.Client) error) error {
 	left := s.cfg.Connections + readers // of the connections, which may all have been cut at once
 	for attempt := 1; ; attempt++ {
 		c := s.client.Load()
@@ -258,7 +258,7 @@ func (s *server) try(ctx context.Context, f func(c *goredis.Client) error) error
 		if err == nil || attempt == maxTries || ctx.Err() != nil {
 			return err
 		}
-		switch meaning(err) {
+		switch classifyError(err) {
 		case forgotten:
 			if err := loadScripts(ctx, c); err != nil {
 				return err

@@ -145,7 +145,7 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	if cfg.Mode == Cluster {
 		s.keys.prefix = "{" + cfg.HashTag + "}"
 	}
-	if s.server, err = newServer(ctx, cfg, s.keys, s.cache.doubt); err != nil {
+	if s.server, err = newServer(ctx, cfg, s.keys, s.cache.invalidate); err != nil {
 		return nil, explain(err)
 	}
 	if err := s.prepare(ctx); err != nil {
@@ -185,7 +185,7 @@ func (s *Store) prepare(ctx context.Context) error {
 		return err
 	}
 	s.planner = planner{keys: s.keys, lease: s.keys.lease(s.node.WorkerID()), token: s.node.token}
-	found, err := s.takeUp(ctx)
+	found, err := s.adoptAll(ctx)
 	if err != nil {
 		return err
 	}
@@ -211,10 +211,10 @@ func (s *Store) batchToken() string {
 // Apply implements storage.Store.
 func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	return shared.Apply(ctx, b, func(b *storage.Batch, done func(error)) error {
-		if err := s.fit(); err != nil {
+		if err := s.checkWritable(); err != nil {
 			return err
 		}
-		before, err := s.before(ctx, b)
+		before, err := s.baseRecord(ctx, b)
 		if err != nil {
 			return err
 		}
@@ -222,8 +222,8 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	})
 }
 
-// fit answers why nothing may be written now, or nil.
-func (s *Store) fit() error {
+// checkWritable answers why nothing may be written now, or nil.
+func (s *Store) checkWritable() error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
@@ -233,10 +233,10 @@ func (s *Store) fit() error {
 // Submit implements storage.Store. A Batch whose transaction this node does not
 // know, or not at that revision, is refused with storage.ErrMoved: a Load says more.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
-	if err := s.fit(); err != nil {
+	if err := s.checkWritable(); err != nil {
 		return err
 	}
-	before, err := s.remembered(b)
+	before, err := s.cachedBase(b)
 	if err != nil {
 		return err
 	}
@@ -259,9 +259,9 @@ func (s *Store) enqueue(before *record, b *storage.Batch, done func(error)) erro
 	return s.queue.Put(&request{plan: p, at: b.At, done: done})
 }
 
-// before is the transaction that a Batch was computed from.
-func (s *Store) before(ctx context.Context, b *storage.Batch) (*record, error) {
-	if r, err := s.remembered(b); r != nil || err != nil {
+// baseRecord is the transaction that a Batch was computed from.
+func (s *Store) baseRecord(ctx context.Context, b *storage.Batch) (*record, error) {
+	if r, err := s.cachedBase(b); r != nil || err != nil {
 		return r, err
 	}
 	r, _, err := s.load(ctx, b.XID)
@@ -276,8 +276,8 @@ func (s *Store) before(ctx context.Context, b *storage.Batch) (*record, error) {
 	return r, nil
 }
 
-// remembered is before as far as this node knows; nil when Redis has to be asked.
-func (s *Store) remembered(b *storage.Batch) (*record, error) {
+// cachedBase is baseRecord from the cache, or nil on a miss.
+func (s *Store) cachedBase(b *storage.Batch) (*record, error) {
 	if b.Revision == 0 && b.Global != nil {
 		return &record{}, nil // if there is one, Redis says so
 	}
@@ -310,8 +310,8 @@ func (s *Store) Close() error {
 		s.writing.Wait()
 		s.end()
 		s.holding.Wait()
-		s.lastCounts()
-		last, err := s.node.part()
+		s.flushCounts()
+		last, err := s.node.leaveUnlessLast()
 		if last {
 			if err = s.handOver(); err != nil {
 				err = fmt.Errorf("list the transactions for a Java coordinator, which cannot find them now; start a server and stop it before you start that one: %w", err)
@@ -323,8 +323,8 @@ func (s *Store) Close() error {
 	return s.err
 }
 
-// lastCounts tells Redis what has been counted. It is for people only.
-func (s *Store) lastCounts() {
+// flushCounts tells Redis what has been counted. It is for people only.
+func (s *Store) flushCounts() {
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
 	defer cancel()
 	pipe := s.server.client.Load().Pipeline()

@@ -496,7 +496,7 @@ func TestSentAgainAndRefused(t *testing.T) {
 	state := begin(t, s, 100, "t:1")
 	begin(t, s, 200, "t:3")
 	again := func(b *storage.Batch) (answer error) {
-		before, err := s.before(t.Context(), b)
+		before, err := s.baseRecord(t.Context(), b)
 		require.NoError(t, err)
 		p, err := s.planner.plan(before, b, s.batchToken())
 		require.NoError(t, err)
@@ -626,7 +626,7 @@ func TestARevisionOfAnotherHistory(t *testing.T) {
 	server.Do(t, `HSET SEATA_GLOBAL_100 qiao_mark "1 other.1 1 1"`)
 	err := s.Apply(t.Context(), decided(state))
 	require.ErrorIs(t, err, storage.ErrMoved)
-	s.cache.doubt() // as when Redis is another process
+	s.cache.invalidate() // as when Redis is another process
 	err = s.Apply(t.Context(), decided(state))
 	require.ErrorIs(t, err, storage.ErrMoved, "decided on what was read before")
 	now := load(t, s, state.XID)

@@ -42,13 +42,13 @@ type request struct {
 	uncertain bool
 }
 
-// beside is how many requests are worth a pipeline beside one that is under way: small
+// minParallelPipeline is how many requests are worth a pipeline beside one that is under way: small
 // pipelines cost both sides a third more.
-const beside = 16
+const minParallelPipeline = 16
 
 // limits are those of one pipeline.
 var limits = shared.Limits[*request]{
-	Requests: maxPipeline, Size: maxPipelineBytes, Of: func(r *request) int { return len(r.words.buf) }, Beside: beside,
+	Requests: maxPipeline, Size: maxPipelineBytes, Of: func(r *request) int { return len(r.words.buf) }, Beside: minParallelPipeline,
 }
 
 // writeAll sends the requests until each is answered.
@@ -149,7 +149,7 @@ func runs(ctx context.Context, requests []*request) (all []run) {
 			}
 		}
 		for part := range slices.Chunk(some, maxRun) {
-			all = append(all, run{part, applying(ctx, part)})
+			all = append(all, run{part, applyCommand(ctx, part)})
 		}
 	}
 	return all
@@ -167,7 +167,7 @@ func (r *run) answer(i int) (any, error) {
 // outcome says how a request ended, or that it has to be sent again.
 func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure, again bool, _ error) {
 	if err != nil {
-		f = meaning(err)
+		f = classifyError(err)
 		return s.failed(r, err, f, tries)
 	}
 	switch reply {
@@ -296,7 +296,7 @@ func (s *Store) failedRead(attempted string, err error) error {
 	if errors.Is(err, ErrDamaged) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s: %w", attempted, err)
 	}
-	if f := meaning(err); f == denied || f == broken {
+	if f := classifyError(err); f == denied || f == broken {
 		return fmt.Errorf("%s: %w: %w: %w", attempted, storage.ErrUnavailable, errRefused, explain(err))
 	}
 	return fmt.Errorf("%s: %w: %w", attempted, storage.ErrUnavailable, err)

@@ -91,7 +91,7 @@ func (s *Store) begin() error {
 		return nil
 	}
 	if s.config.Cluster == nil {
-		return s.dir.found(func() error { return s.found(nil) })
+		return s.dir.bootstrap(func() error { return s.bootstrap(nil) })
 	}
 	if s.config.Cluster.Recover {
 		defer s.recovering.Store(false)
@@ -112,7 +112,7 @@ func (s *Store) begin() error {
 			}
 		}
 		if len(missing) == 0 {
-			return s.dir.found(func() error { return s.found(others) })
+			return s.dir.bootstrap(func() error { return s.bootstrap(others) })
 		}
 		if time.Since(told) > 10*time.Second {
 			told = time.Now().Add(time.Minute)
@@ -126,8 +126,8 @@ func (s *Store) begin() error {
 	return nil
 }
 
-// found writes the first entry of a log, which says who its members are.
-func (s *Store) found(others []uint64) error {
+// bootstrap writes the first entry of a log, which says who its members are.
+func (s *Store) bootstrap(others []uint64) error {
 	first := journal.Base{Index: quorum.Beginning, Term: 1, Members: raftpb.ConfState{Voters: append([]uint64{s.dir.id.number()}, others...)}}
 	return s.log.Reset(raftpb.HardState{Term: 1}, first)
 }
@@ -158,7 +158,7 @@ func (p *peer) Sent(to uint64, arrived bool) {
 }
 
 func (p *peer) Arrive(m *raftpb.Snapshot, content io.Reader) error {
-	return (*Store)(p).arrive(baseOf(m), content)
+	return (*Store)(p).receiveSnapshot(baseOf(m), content)
 }
 
 func baseOf(m *raftpb.Snapshot) journal.Base {

@@ -63,7 +63,7 @@ func (c *conversion) run(text string, cluster *Cluster) error {
 		return err
 	}
 	if text != convertingText {
-		if err := c.hasRoom(old); err != nil {
+		if err := c.checkSpace(old); err != nil {
 			return err
 		}
 		if err := c.replace(formatFile, convertingText); err != nil {
@@ -98,11 +98,11 @@ func (c *conversion) replace(name, text string) error {
 	return disk.Replace(c.path(name), []byte(text))
 }
 
-// tellEvery is how often the log hears of a long conversion.
-const tellEvery = 5 * time.Second
+// progressInterval is how often the log hears of a long conversion.
+const progressInterval = 5 * time.Second
 
 func (c *conversion) tell(what string, done, total int64) {
-	if time.Since(c.told) >= tellEvery && total > 0 {
+	if time.Since(c.told) >= progressInterval && total > 0 {
 		c.told = time.Now()
 		c.logger.Info("the data directory is being converted to format 2", "dir", c.dir, what, fmt.Sprintf("%d %%", 100*done/total))
 	}
@@ -111,8 +111,8 @@ func (c *conversion) tell(what string, done, total int64) {
 // entryOverhead is more than the log adds to an entry.
 const entryOverhead = 64
 
-// hasRoom refuses a conversion for which the disk is too small, before anything is changed.
-func (c *conversion) hasRoom(old *format1.Node) error {
+// checkSpace refuses a conversion for which the disk is too small, before anything is changed.
+func (c *conversion) checkSpace(old *format1.Node) error {
 	// The last part of a segment may stay empty, as what is written at once goes into one.
 	needs := old.SnapshotBytes + (old.LogBytes+int64(old.Entries)*entryOverhead)*4/3 + c.segmentBytes
 	free, err := c.free(c.dir)

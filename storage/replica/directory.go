@@ -49,7 +49,7 @@ const (
 //	journal/        the log
 //	snapshots/      the newest two
 //	removed/        files that nobody reads any more
-//	spare           room for the log when the disk is full
+//	spare           space for the log when the disk is full
 type directory struct {
 	path string
 	lock *os.File

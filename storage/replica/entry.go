@@ -27,7 +27,7 @@ var errBadEntry = errors.New("bad log entry")
 // newRequest makes the request for a batch.
 func newRequest(leads *Leadership, b *storage.Batch, done func(error)) (*Request, error) {
 	// A transaction that comes whole, as from a backup, may have many branches of that size. To other nodes it could not be sent.
-	if size := textBytes(b); size > maxBatchBytes && (b.Resume == 0 || !leads.machine.alone) {
+	if size := textBytes(b); size > maxBatchBytes && (b.Resume == 0 || !leads.machine.standalone) {
 		return nil, fmt.Errorf("%w: %s: its texts take %d bytes, at most %d are allowed", storage.ErrInvalidBatch, b.XID, size, maxBatchBytes)
 	}
 	r := requests.Get().(*Request)

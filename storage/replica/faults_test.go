@@ -80,7 +80,7 @@ func TestEachRequestIsAnswered(t *testing.T) {
 	case <-time.After(time.Minute):
 		require.Fail(t, "no answer")
 	}
-	require.ErrorIs(t, s.ask(t.Context(), func(*quorum.Node) error { return nil }), storage.ErrClosed)
+	require.ErrorIs(t, s.callInLoop(t.Context(), func(*quorum.Node) error { return nil }), storage.ErrClosed)
 }
 
 func TestADirectoryIsForOneProcess(t *testing.T) {
@@ -148,28 +148,28 @@ func TestSnapshotsOfOtherNodes(t *testing.T) {
 
 	damaged := bytes.Clone(whole)
 	damaged[len(damaged)/2] ^= 1
-	require.ErrorIs(t, s.arrive(base, bytes.NewReader(damaged)), journal.ErrDamaged)
-	require.ErrorIs(t, s.arrive(other, bytes.NewReader(whole)), journal.ErrDamaged, "it is not the one that was announced")
+	require.ErrorIs(t, s.receiveSnapshot(base, bytes.NewReader(damaged)), journal.ErrDamaged)
+	require.ErrorIs(t, s.receiveSnapshot(other, bytes.NewReader(whole)), journal.ErrDamaged, "it is not the one that was announced")
 	require.Empty(t, files())
 
 	t.Log("one that is sent a second time and breaks off leaves the first")
-	require.NoError(t, s.arrive(base, bytes.NewReader(whole)))
-	require.Error(t, s.arrive(base, io.MultiReader(bytes.NewReader(whole[:40]), broken{})))
+	require.NoError(t, s.receiveSnapshot(base, bytes.NewReader(whole)))
+	require.Error(t, s.receiveSnapshot(base, io.MultiReader(bytes.NewReader(whole[:40]), broken{})))
 	inLoop(t, s, func() { require.NoError(t, s.install(base)) })
 	require.Equal(t, []string{snapshotName(base)}, files())
 
 	t.Log("one that was not wanted goes")
-	require.NoError(t, s.arrive(base, bytes.NewReader(whole)))
+	require.NoError(t, s.receiveSnapshot(base, bytes.NewReader(whole)))
 	inLoop(t, s, func() {
 		require.Len(t, files(), 2)
-		s.forget(base.Index)
+		s.dropStaleSnapshots(base.Index)
 	})
 	require.Equal(t, []string{snapshotName(base)}, files())
 
 	t.Log("one that this program cannot read ends it")
 	later := base
 	later.Index = 950
-	require.Error(t, s.arrive(later, bytes.NewReader(sealed(later, []byte{99}))))
+	require.Error(t, s.receiveSnapshot(later, bytes.NewReader(sealed(later, []byte{99}))))
 	require.Equal(t, []string{snapshotName(base)}, files())
 	require.ErrorIs(t, s.Err(), memory.ErrBadSnapshot)
 }

@@ -29,9 +29,9 @@ func TestASnapshotWithoutRoomStopsNothing(t *testing.T) {
 }
 
 func TestALongSnapshotLeavesRoomForTheLog(t *testing.T) {
-	piece := make([]byte, sparingEvery/2)
+	piece := make([]byte, spaceCheckBytes/2)
 	for keeps, want := range map[int64]error{0: nil, math.MaxInt64: syscall.ENOSPC} {
-		w := &sparing{to: io.Discard, rest: func() {}, dir: t.TempDir(), keeps: keeps}
+		w := &throttledWriter{to: io.Discard, rest: func() {}, dir: t.TempDir(), keeps: keeps}
 		_, err := w.Write(piece)
 		require.NoError(t, err)
 		_, err = w.Write(piece)

@@ -13,10 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/storage/quorum"
 )
 
-// passOn has another node lead if there is a reason for that, and tells whether it does. A node that cannot lead now, such as one
-// that has failed since an operator named it, must not keep the members from being changed, nor another one from leading.
-func (s *Store) passOn(ctx context.Context, leads *Leadership, v *View) bool {
-	full := s.yields()
+// maybeTransferLeadership transfers the leadership if there is a reason, and reports whether it did. A node that cannot
+// lead now, such as one that has failed since an operator named it, must not keep the members from being changed, nor
+// another one from leading.
+func (s *Store) maybeTransferLeadership(ctx context.Context, leads *Leadership, v *View) bool {
+	full := s.shouldStepDown()
 	term, named, _ := strings.Cut(s.state.Note(noteLeader, ""), " ")
 	var heir uint64
 	var why string
@@ -34,9 +35,9 @@ func (s *Store) passOn(ctx context.Context, leads *Leadership, v *View) bool {
 	case full:
 		heir, why = v.Heir(), "the disk of this node is nearly full"
 	}
-	passed := heir != 0 && s.handOver(ctx, heir) == nil
+	passed := heir != 0 && s.transferLeadership(ctx, heir) == nil
 	if full {
-		s.stays.Store(int64(clock() + stayFor))
+		s.stays.Store(int64(clock() + stepDownCooldown))
 	}
 	if passed {
 		s.config.Logger.Info("another node leads the cluster now", "node", v.Names[heir], "reason", why)
@@ -44,21 +45,21 @@ func (s *Store) passOn(ctx context.Context, leads *Leadership, v *View) bool {
 	return passed
 }
 
-// stayFor is how long a node whose disk is nearly full leads on, once it has looked for another one. Where all disks are full
+// stepDownCooldown is how long a node whose disk is nearly full leads on, once it has looked for another one. Where all disks are full
 // the lead goes round once.
-const stayFor = time.Minute
+const stepDownCooldown = time.Minute
 
-// yields tells whether another node is to lead, as it may have the room that this one lacks.
-func (s *Store) yields() bool {
+// shouldStepDown reports whether this node's disk is so full that another node should lead.
+func (s *Store) shouldStepDown() bool {
 	return s.links != nil && s.disk.Low() && clock() >= time.Duration(s.stays.Load())
 }
 
-// room refuses a batch that begins a transaction or adds a branch for which there is none.
-func (s *Store) room(b *storage.Batch) error {
+// checkSpace refuses a batch that begins a transaction or adds a branch while disk space or memory is low.
+func (s *Store) checkSpace(b *storage.Batch) error {
 	switch {
 	case !s.disk.Low():
 		return s.memory.Refuse(b)
-	case s.yields():
+	case s.shouldStepDown():
 		return fmt.Errorf("%w: the disk of the leader is nearly full, and another node is to lead; ask again", storage.ErrUnavailable)
 	}
 	return fmt.Errorf("%w: less than %d MiB are free in %s: make room or lower the reserve", storage.ErrFull, s.disk.Bytes()>>20, s.dir.path)
@@ -70,24 +71,24 @@ func (s *Store) Resign(ctx context.Context) error {
 	if s.links == nil || s.leads.Load() == nil {
 		return nil
 	}
-	if v, err := s.survey(ctx); err == nil && v.Heir() != 0 { // else it has lost the lead, or nobody can take it
-		return s.handOver(ctx, v.Heir())
+	if v, err := s.leaderView(ctx); err == nil && v.Heir() != 0 { // else it has lost the lead, or nobody can take it
+		return s.transferLeadership(ctx, v.Heir())
 	}
 	return nil
 }
 
-// handOver has another directory lead, and returns when this node has heard from it.
-func (s *Store) handOver(ctx context.Context, to uint64) error {
+// transferLeadership makes another node the leader, and returns when this node has heard from it.
+func (s *Store) transferLeadership(ctx context.Context, to uint64) error {
 	s.inbox.parting.Add(1)
 	defer s.inbox.parting.Add(-1)
 	transfer := func(n *quorum.Node) error { return n.Transfer(to) }
-	err := s.ask(ctx, transfer)
+	err := s.callInLoop(ctx, transfer)
 	for errors.Is(err, quorum.ErrChanging) && s.pause(s.config.Cluster.ElectionTimeout/100) { // which ends soon if enough nodes answer
-		err = s.ask(ctx, transfer)
+		err = s.callInLoop(ctx, transfer)
 	}
 	if err != nil {
 		return err
 	}
 	self := s.Identity().number()
-	return wrap("hear of the next leader", s.await(ctx, func(at *standing) bool { return at.now.Leader != 0 && at.now.Leader != self }))
+	return wrap("hear of the next leader", s.await(ctx, func(at *clusterStatus) bool { return at.now.Leader != 0 && at.now.Leader != self }))
 }

@@ -158,8 +158,8 @@ func (d *directory) join(log string) error {
 	})
 }
 
-// found begins a log with do, unless the node has a part of one already.
-func (d *directory) found(do func() error) error {
+// bootstrap begins a log with do, unless the node has a part of one already.
+func (d *directory) bootstrap(do func() error) error {
 	return d.change(func(id *Identity) error {
 		if id.Log != "" {
 			return nil

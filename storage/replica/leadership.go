@@ -84,7 +84,7 @@ func (l *Leadership) Enqueue(b *storage.Batch, done func(error)) error {
 // request is a batch on its way to the loop, unless it is refused already.
 func (l *Leadership) request(b *storage.Batch, done func(error)) (*Request, error) {
 	if b.Revision == 0 && len(b.Notes) == 0 || len(b.Add) > 0 {
-		if err := l.machine.room(b); err != nil {
+		if err := l.machine.checkSpace(b); err != nil {
 			return nil, err
 		}
 	}

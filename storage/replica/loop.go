@@ -31,15 +31,15 @@ func (s *Store) loop(node *quorum.Node) error {
 		}
 		s.applied.Store(node.Applied().Index) // which may be an entry without batches
 		s.last.Store(s.log.Last())
-		s.forget(node.Applied().Index)
-		if wanted := s.grown >= s.config.SnapshotBytes || node.WantsSnapshot(); wanted && s.writing == nil && now >= s.postponed {
+		s.dropStaleSnapshots(node.Applied().Index)
+		if wanted := s.bytesSinceSnapshot >= s.config.SnapshotBytes || node.WantsSnapshot(); wanted && s.writing == nil && now >= s.postponed {
 			s.snapshot(node.Applied())
 		}
 		if todo.closing && closeBy == 0 && s.links != nil {
 			// Followers may answer heartbeats and still take no entries, whose outcome is then reported as unknown.
 			closeBy = clock() + s.config.Cluster.ElectionTimeout
 		}
-		if todo.closing && (len(s.flying) == 0 || closeBy != 0 && now >= closeBy) {
+		if todo.closing && (len(s.pending) == 0 || closeBy != 0 && now >= closeBy) {
 			if s.links == nil {
 				return nil // it needs nobody to find out what was decided
 			}

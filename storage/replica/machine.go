@@ -20,10 +20,10 @@ type Machine struct {
 	host  Host
 	state *memory.Store
 	swaps shared.Swaps
-	// room refuses a batch that begins a transaction or adds a branch for which there is none.
-	room func(*storage.Batch) error
-	// alone: no other node gets the entries.
-	alone bool
+	// checkSpace refuses a batch that begins a transaction or adds a branch while space is low.
+	checkSpace func(*storage.Batch) error
+	// standalone: no other node gets the entries.
+	standalone bool
 
 	batches, entries, applied atomic.Uint64
 	leads                     atomic.Pointer[Leadership]
@@ -32,22 +32,22 @@ type Machine struct {
 	now, took atomic.Int64
 
 	// Of the loop.
-	flying  []*Flight // in the order of the log
-	work    []*storage.Batch
-	encoder encoder
-	texts   storage.Texts
-	grown   int64 // bytes of the log since the last snapshot
+	pending            []*Flight // in the order of the log
+	work               []*storage.Batch
+	encoder            encoder
+	texts              storage.Texts
+	bytesSinceSnapshot int64 // bytes of the log since the last snapshot
 }
 
 // Host is what drives a Machine.
 type Host interface {
 	// Clock is the one whose time the quorum.Node gets.
 	Clock() time.Duration
-	// Take has Propose called with the request in the next round. False: there is none.
+	// Take queues the request for Propose in the next round. It returns false if no round will follow.
 	Take(*Request) bool
 	// Queue is Take for what can wait until there is a round for another reason.
 	Queue(*Request) bool
-	// Land has Flight.Answer called, outside of the round.
+	// Land completes a proposal: it schedules Flight.Answer outside the round.
 	Land(*Flight)
 	// Fail ends the store, as it cannot read an entry.
 	Fail(error)
@@ -59,7 +59,7 @@ type Host interface {
 
 // NewMachine returns one without any state.
 func NewMachine(host Host) *Machine {
-	return &Machine{host: host, state: memory.New(), swaps: shared.NewSwaps(), room: func(*storage.Batch) error { return nil }}
+	return &Machine{host: host, state: memory.New(), swaps: shared.NewSwaps(), checkSpace: func(*storage.Batch) error { return nil }}
 }
 
 // Request is one caller's batch.
@@ -73,7 +73,7 @@ type Request struct {
 // requests are those that were answered, for use again.
 var requests = sync.Pool{New: func() any { return new(Request) }}
 
-// Flight is an entry that this node has proposed, and what waits for it.
+// Flight is a pending proposal: an entry that this node has proposed, with the requests that wait for it.
 type Flight struct {
 	machine  *Machine
 	began    time.Duration
@@ -97,13 +97,13 @@ func (m *Machine) Propose(node *quorum.Node, now time.Duration, requests []*Requ
 			f.err = fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 			m.host.Land(f)
 		} else {
-			m.flying = append(m.flying, f)
+			m.pending = append(m.pending, f)
 		}
 		requests = requests[n:]
 	}
 }
 
-// Answer passes the results on to who waits for them.
+// Answer completes the proposal: it calls each request's callback with its result.
 func (f *Flight) Answer() {
 	at := 0
 	for _, r := range f.requests {
@@ -132,13 +132,13 @@ func (m *Machine) Commit(entries []quorum.Committed) {
 	if m.host.Err() != nil {
 		return
 	}
-	if len(m.flying) == 0 {
-		m.commitOthers(entries)
+	if len(m.pending) == 0 {
+		m.decodeAndApply(entries)
 		return
 	}
 	for i := range entries { // all of them are this node's, which leads: see quorum.Node.Propose
-		f := m.flying[0]
-		m.flying = slices.Delete(m.flying, 0, 1)
+		f := m.pending[0]
+		m.pending = slices.Delete(m.pending, 0, 1)
 		m.work = m.work[:0]
 		for _, r := range f.requests {
 			m.work = append(m.work, r.parts...)
@@ -149,8 +149,8 @@ func (m *Machine) Commit(entries []quorum.Committed) {
 	clear(m.work)
 }
 
-// commitOthers applies entries that have to be decoded. Another processor does that ahead of them where there are many, as at a start.
-func (m *Machine) commitOthers(entries []quorum.Committed) {
+// decodeAndApply applies entries that have to be decoded. Another processor does that ahead of them where there are many, as at a start.
+func (m *Machine) decodeAndApply(entries []quorum.Committed) {
 	type decoded struct {
 		batches []*storage.Batch
 		err     error
@@ -184,11 +184,11 @@ func (m *Machine) apply(e *quorum.Committed, batches []*storage.Batch) (results 
 	m.state.ApplyAll(batches, results)
 	m.entries.Add(1)
 	m.applied.Store(e.Index)
-	m.grown += int64(len(e.Data))
+	m.bytesSinceSnapshot += int64(len(e.Data))
 	return results
 }
 
-// Follow takes note of the node's place in the cluster: a leadership begins or ends.
+// Follow begins or ends a leadership when the node's Raft status changes.
 func (m *Machine) Follow(now quorum.Standing) {
 	if leads := m.leads.Load(); leads != nil && leads.term != now.Leads {
 		m.leads.Store(nil)
@@ -197,11 +197,11 @@ func (m *Machine) Follow(now quorum.Standing) {
 		if why == nil {
 			why = storage.ErrLeadLost
 		}
-		for _, f := range m.flying {
+		for _, f := range m.pending {
 			f.err = fmt.Errorf("%w: %w", storage.ErrUnknown, why)
 			m.host.Land(f)
 		}
-		m.flying = nil
+		m.pending = nil
 	}
 	if now.Leads != nil && m.leads.Load() == nil {
 		m.leads.Store(newLeadership(m, now.Leads))
@@ -211,9 +211,9 @@ func (m *Machine) Follow(now quorum.Standing) {
 // Leads is the leadership that is under way, or nil.
 func (m *Machine) Leads() *Leadership { return m.leads.Load() }
 
-// Content is all that is applied, as of now. One at a time may be open.
+// Content returns a snapshot of the applied state. One at a time may be open.
 func (m *Machine) Content() (*memory.Snapshot, error) {
-	m.grown = 0
+	m.bytesSinceSnapshot = 0
 	return m.state.Snapshot()
 }
 

@@ -25,49 +25,49 @@ const (
 	noteLeader = "cluster leader"
 )
 
-// tend follows the members that the log names, and as the leader arranges them, until the store closes.
-func (s *Store) tend() {
+// watchMembers tracks the membership in the log, and reconciles it while this node leads, until the store closes.
+func (s *Store) watchMembers() {
 	for s.pause(s.config.Cluster.ElectionTimeout / 4) {
-		v := s.look()
+		v := s.currentView()
 		s.links.Follow(v.members(), s.config.Cluster.Members)
 		if leads := s.leads.Load(); leads != nil {
-			if err := s.arrange(leads); err != nil {
+			if err := s.reconcile(leads); err != nil {
 				s.config.Logger.Debug("the members of the cluster cannot be changed now", "reason", err)
 			}
 		}
 	}
 }
 
-// arrange does for the cluster what its leader has to do next.
-func (s *Store) arrange(leads *Leadership) error {
+// reconcile does for the cluster what its leader has to do next.
+func (s *Store) reconcile(leads *Leadership) error {
 	ctx, cancel := context.WithTimeout(context.Background(), s.config.Cluster.ElectionTimeout)
 	defer cancel()
-	v, err := s.survey(ctx)
+	v, err := s.leaderView(ctx)
 	if err != nil {
 		return err
 	}
 	if !v.named {
-		if err := s.contested(&v); err != nil {
+		if err := s.checkBootstrapConflict(&v); err != nil {
 			return err
 		}
 	}
-	if notes := v.news(s.config.Cluster.Name); len(notes) > 0 {
+	if notes := v.missingNotes(s.config.Cluster.Name); len(notes) > 0 {
 		if err := leads.Apply(ctx, &storage.Batch{Notes: notes}); err != nil {
 			return err
 		}
-		s.look() // for who waits in Lead
+		s.currentView() // for who waits in Lead
 	}
 	if err := v.noteMoves(ctx, leads); err != nil {
 		return err
 	}
-	if s.passOn(ctx, leads, &v) {
+	if s.maybeTransferLeadership(ctx, leads, &v) {
 		return nil // the next leader goes on
 	}
 	changes := v.Step()
 	if len(changes) == 0 {
 		return nil
 	}
-	if err := s.ask(ctx, func(n *quorum.Node) error { return n.ChangeMembers(changes...) }); err != nil {
+	if err := s.callInLoop(ctx, func(n *quorum.Node) error { return n.ChangeMembers(changes...) }); err != nil {
 		return err
 	}
 	s.config.Logger.Info("the members of the cluster change", "changes", v.describe(changes))
@@ -87,9 +87,9 @@ func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	return nil
 }
 
-// contested tells why the log must not name the members yet, or ever: this node may have a server's directory, and another node a log,
+// checkBootstrapConflict tells why the log must not name the members yet, or ever: this node may have a server's directory, and another node a log,
 // too.
-func (s *Store) contested(v *View) (err error) {
+func (s *Store) checkBootstrapConflict(v *View) (err error) {
 	for _, p := range v.peers {
 		switch {
 		case errors.Is(p.Away, links.ErrUnheard):

@@ -22,7 +22,7 @@ func nobody(context.Context, string, string) (net.Conn, error) { return nil, net
 // sole is the only member of a cluster. It leads, and has noted that.
 func sole(t *testing.T) (*Store, *Leadership) {
 	s := first(t)
-	require.NoError(t, s.arrange(s.Leads()))
+	require.NoError(t, s.reconcile(s.Leads()))
 	return s, s.Leads()
 }
 
@@ -43,8 +43,8 @@ func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
 	s := first(t)
 	wish, before := s.WishMember("b", "nowhere:2")
 	require.NoError(t, s.Leads().SwapNote(t.Context(), before, wish))
-	require.NoError(t, s.arrange(s.Leads()))
-	v := s.look()
+	require.NoError(t, s.reconcile(s.Leads()))
+	v := s.currentView()
 	require.Equal(t, []links.Member{{Name: "a", Address: "nowhere:1"}, {Name: "b", Address: "nowhere:2"}}, v.Wanted)
 }
 
@@ -52,10 +52,10 @@ func TestANodeThatIsAddedAtOnceRemovesNobody(t *testing.T) {
 func TestTheFirstMembersAreNotedAtOnce(t *testing.T) {
 	s, _ := sole(t)
 	require.EqualValues(t, 1, s.entries.Load())
-	require.Len(t, s.look().Names, 1)
+	require.Len(t, s.currentView().Names, 1)
 
 	v := View{Wanted: []links.Member{{Name: "a", Address: "nowhere:1"}, {Name: "b", Address: "nowhere:1"}}}
-	require.Len(t, v.news("test"), 2)
+	require.Len(t, v.missingNotes("test"), 2)
 }
 
 // A node moves, and an operator removes it before the leader has noted where it is now.
@@ -78,7 +78,7 @@ func TestALeadThatNobodyTakesKeepsNothingUp(t *testing.T) {
 	member, _ := s.WishMember("b", "nowhere:2")
 	leader, _ := s.WishLeader("b")
 	require.NoError(t, leads.Apply(t.Context(), &storage.Batch{Notes: []storage.Note{member, leader}}))
-	require.NoError(t, s.arrange(leads))
+	require.NoError(t, s.reconcile(leads))
 	require.NoError(t, leads.Check())
 }
 
@@ -87,7 +87,7 @@ func TestWhoIsToLeaveAndStillVotesIsAMember(t *testing.T) {
 	a, b := links.Member{Name: "a", Address: "nowhere:1"}, links.Member{Name: "b", Address: "nowhere:2"}
 	v := View{Self: "a", Wanted: []links.Member{a, b}, Names: map[uint64]string{1: "a", 2: "b", 3: "c", 12: "b"}, Now: raftpb.ConfState{Voters: []uint64{1, 2, 3}}}
 	require.Equal(t, []links.Member{a, b, {Name: "c"}}, v.members())
-	s := &Store{standing: standing{view: v}}
+	s := &Store{status: clusterStatus{view: v}}
 	require.Equal(t, []links.Member{a, b}, s.Members(), "nobody can be told where it is")
 	c := links.Member{Name: "c", Address: "nowhere:3"}
 	v.peers = []links.Peer{{Member: c, Away: links.ErrUnheard}}
@@ -127,7 +127,7 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 		{"as wanted", "abc", all, []uint64{1, 2, 3}, nil, 0, ""},
 		{"one is away", "abc", map[string]uint64{"a": 1, "b": 2}, []uint64{1, 2, 3}, nil, 0, ""},
 		{"a new node learns", "abc", all, []uint64{1, 2}, nil, 0, "learns 3"},
-		{"it lacks too much", "abc", all, []uint64{1, 2}, []uint64{3}, nearEnough + 1, ""},
+		{"it lacks too much", "abc", all, []uint64{1, 2}, []uint64{3}, maxPromotionLag + 1, ""},
 		{"it has nothing yet, though there are few entries", "abc", all, []uint64{1, 2}, []uint64{3}, unknown, ""},
 		{"then it votes", "abc", all, []uint64{1, 2}, []uint64{3}, 5, "votes 3"},
 		{"a lost disk", "abc", map[string]uint64{"a": 1, "b": 2, "c": 13}, []uint64{1, 2, 3}, nil, 0, "learns 13"},
@@ -140,7 +140,7 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 		{"two leave at once", "a", map[string]uint64{"a": 1, "b": 2}, []uint64{1, 2, 3}, nil, 0, "learns 2, leaves 3"},
 		{"two come at once", "abc", all, []uint64{1}, nil, 0, "learns 2, learns 3"},
 		{"nobody leaves before others have come", "ab", all, []uint64{1, 3}, []uint64{2}, 0, "votes 2"},
-		{"nor while they still get the log", "ab", all, []uint64{1, 3}, []uint64{2}, nearEnough + 1, ""},
+		{"nor while they still get the log", "ab", all, []uint64{1, 3}, []uint64{2}, maxPromotionLag + 1, ""},
 		{"the last one that votes stays", "b", map[string]uint64{"a": 1}, []uint64{1}, nil, 0, ""},
 		{"a majority of the rest must answer", "ac", map[string]uint64{"a": 1, "b": 2}, []uint64{1, 2, 3}, nil, 0, ""},
 		{"a directory without a name may be that of a node that is away", "abc", map[string]uint64{"a": 1, "b": 2}, []uint64{1, 2, 99}, nil, 0, ""},
@@ -174,7 +174,7 @@ func TestTheNextChangeOfMembers(t *testing.T) {
 func TestNewNamesStayOutOfCopiesOfAView(t *testing.T) {
 	shared := View{named: true, Names: map[uint64]string{1: "a"}, peers: []links.Peer{{Member: links.Member{Name: "b"}, ID: 2}}}
 	own := shared
-	require.Equal(t, []storage.Note{{Kind: noteDirectory, Key: idText(2), Value: "b"}}, own.news("cluster"))
+	require.Equal(t, []storage.Note{{Kind: noteDirectory, Key: idText(2), Value: "b"}}, own.missingNotes("cluster"))
 	require.Equal(t, map[uint64]string{1: "a", 2: "b"}, own.Names)
 	require.Equal(t, map[uint64]string{1: "a"}, shared.Names)
 }

@@ -20,8 +20,8 @@ func (l *Leadership) SwapNote(ctx context.Context, old string, n storage.Note) e
 	return l.machine.swaps.Swap(ctx, old, n, now, l.Submit)
 }
 
-// has is the part of a Store that any node answers, from what it has applied: see memory.Store.
-type has interface {
+// localReads is the part of a Store that any node answers, from what it has applied: see memory.Store.
+type localReads interface {
 	Note(kind, key string) string
 	Notes(ctx context.Context, kind string) ([]storage.Note, error)
 	Outcomes(ctx context.Context, f func(storage.Outcome) bool) error
@@ -40,7 +40,7 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 
 // SwapNote implements storage.Movable.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	leads, err := s.present()
+	leads, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ var errRecovers = errors.New("this node asks as whom it is to vote, as its disk 
 
 // Voters implements links.Node.
 func (p *peer) Voters() map[string]uint64 {
-	voters, v := map[string]uint64{}, (*Store)(p).look()
+	voters, v := map[string]uint64{}, (*Store)(p).currentView()
 	for _, id := range v.Now.Voters {
 		if name := v.Names[id]; name != "" {
 			voters[name] = id
@@ -46,7 +46,7 @@ func (s *Store) recover() error {
 		if !told {
 			told = true
 			s.config.Logger.Info("this node is recovering: it waits for a node that has the cluster's log, and for a while for the nodes that do not answer, as they may have it, too",
-				"node", self, "at most", recoveryPatience)
+				"node", self, "at most", recoveryTimeout)
 		}
 		if !s.pause(s.config.Cluster.ElectionTimeout / 4) {
 			return nil
@@ -54,13 +54,13 @@ func (s *Store) recover() error {
 	}
 }
 
-// recoveryPatience is how long a node that recovers waits for those that do not answer: they may have their logs, and only be restarting.
-const recoveryPatience = 2 * time.Minute
+// recoveryTimeout is how long a node that recovers waits for those that do not answer: they may have their logs, and only be restarting.
+const recoveryTimeout = 2 * time.Minute
 
 // itsTurn tells whether a node that recovers takes a vote now: as long as votes lack, those do that are first by their names. Silent nodes may
 // have their logs, and so are waited for, but not for ever.
 func itsTurn(lacks, before int, all bool, waited time.Duration) bool {
-	return before < lacks && (all || waited > recoveryPatience)
+	return before < lacks && (all || waited > recoveryTimeout)
 }
 
 // survivors asks all other nodes, and returns what those say that have the log. before: so many recover, too, and are first, by their names.
@@ -108,6 +108,6 @@ func (s *Store) replace(id uint64, survivor *links.Hello) error {
 	}
 	s.pause(s.config.Cluster.ElectionTimeout) // its lost directory may have promised a leader to vote for nobody else meanwhile
 	s.links.Follow(nil, nil)                  // they know this node by its other id
-	s.links.Follow(s.look().Wanted, nil)
+	s.links.Follow(s.currentView().Wanted, nil)
 	return nil
 }

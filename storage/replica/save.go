@@ -46,8 +46,8 @@ func (s *Store) Save() (*Saved, error) {
 	}
 	for want := uint64(0); ; { // the entry that was the last when this was asked for
 		var newest journal.Base
-		var w *writing
-		err := s.ask(context.Background(), func(n *quorum.Node) error {
+		var w *pendingSnapshot
+		err := s.callInLoop(context.Background(), func(n *quorum.Node) error {
 			want = cmp.Or(want, n.Applied().Index)
 			if s.writing == nil && n.Snapshot().Index < want {
 				s.snapshot(n.Applied())

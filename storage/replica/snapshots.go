@@ -42,27 +42,27 @@ func snapshotName(b journal.Base) string {
 	return fmt.Sprintf("%016x-%016x%s", b.Index, b.Term, snapshotSuffix)
 }
 
-// writing is a snapshot that is being written.
-type writing struct {
+// pendingSnapshot is a snapshot that is being written.
+type pendingSnapshot struct {
 	done chan struct{}
 	err  error // when done is closed
 }
 
-// postponement is how long the store waits before it tries again to write a snapshot for which there was no room.
-const postponement = time.Minute
+// snapshotRetryDelay is how long the store waits before it tries again to write a snapshot for which there was no room.
+const snapshotRetryDelay = time.Minute
 
 // snapshot begins one, of this moment, which is written in the background. It is the loop's, and only while no other one is written.
 func (s *Store) snapshot(base journal.Base) {
-	grown, at := s.grown, time.Now()
+	grown, at := s.bytesSinceSnapshot, time.Now()
 	content, _ := s.Content() // which has only one at a time
 	if latest := content.Latest(); s.leads.Load() == nil && latest > 0 {
 		at = time.UnixMilli(latest) // the others may have gone on without this node
 	}
-	w := &writing{done: make(chan struct{})}
+	w := &pendingSnapshot{done: make(chan struct{})}
 	s.writing = w
 	s.running.Go(func() {
 		w.err = writeSnapshot(s.snapshotDir(), base, at, func(to io.Writer) error {
-			return content.Write(&sparing{to: to, rest: func() { s.pause(snapshotRest) }, dir: s.dir.path, keeps: 2 * s.config.SegmentBytes})
+			return content.Write(&throttledWriter{to: to, rest: func() { s.pause(snapshotRest) }, dir: s.dir.path, keeps: 2 * s.config.SegmentBytes})
 		})
 		content.Release() // first, as the loop may want the next one at once
 		if w.err == nil {
@@ -72,9 +72,9 @@ func (s *Store) snapshot(base journal.Base) {
 			s.writing = nil
 			switch {
 			case isFull(w.err): // the next one covers what this one should have
-				s.grown, s.postponed = s.grown+grown, clock()+postponement
+				s.bytesSinceSnapshot, s.postponed = s.bytesSinceSnapshot+grown, clock()+snapshotRetryDelay
 				s.config.Logger.Warn("the disk has no room for a snapshot, and the log grows until it has: make room",
-					"dir", s.dir.path, "tries again in", postponement, "cause", w.err)
+					"dir", s.dir.path, "tries again in", snapshotRetryDelay, "cause", w.err)
 			case w.err != nil:
 				s.fail(fmt.Errorf("write a snapshot: %w", w.err))
 			default:
@@ -94,8 +94,8 @@ func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is
 // snapshotRest leaves the processor and the disk to the log after each 64 KiB of a snapshot, which take about 1 ms.
 const snapshotRest = 2 * time.Millisecond
 
-// sparing writes a snapshot without haste, and ends a long one before it takes the room in which the log goes on.
-type sparing struct {
+// throttledWriter writes a snapshot slowly, and aborts it before it uses up the disk space that the log needs.
+type throttledWriter struct {
 	to        io.Writer
 	rest      func()
 	dir       string
@@ -103,12 +103,12 @@ type sparing struct {
 	unchecked int
 }
 
-// sparingEvery is how many bytes are written between two looks at the disk. A snapshot that is smaller gives back more than
+// spaceCheckBytes is how many bytes are written between two looks at the disk. A snapshot that is smaller gives back more than
 // it takes.
-const sparingEvery = 16 << 20
+const spaceCheckBytes = 16 << 20
 
-func (w *sparing) Write(b []byte) (int, error) {
-	if w.unchecked += len(b); w.unchecked >= sparingEvery {
+func (w *throttledWriter) Write(b []byte) (int, error) {
+	if w.unchecked += len(b); w.unchecked >= spaceCheckBytes {
 		w.unchecked = 0
 		if free, err := disk.FreeBytes(w.dir); err == nil && free < w.keeps { // else the next write finds out
 			return 0, syscall.ENOSPC
@@ -216,21 +216,21 @@ func (s *Store) restore() error {
 	return s.config.syncNames(s.snapshotDir()) // the process may have ended before that, and the log may be going to begin after this one
 }
 
-// arrival is a snapshot of another node that waits to be installed, and the state in it. That is read beside the loop, which would
+// receivedSnapshot is a snapshot of another node that waits to be installed, and the state in it. That is read beside the loop, which would
 // stand still for seconds with a million transactions.
-type arrival struct {
+type receivedSnapshot struct {
 	base  journal.Base
 	path  string
 	state *memory.Store
 }
 
-// arrive takes the content of another node's snapshot. The message about it comes to the loop afterwards.
-func (s *Store) arrive(base journal.Base, content io.Reader) error {
+// receiveSnapshot takes the content of another node's snapshot. The message about it comes to the loop afterwards.
+func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	file, err := os.CreateTemp(s.snapshotDir(), "*"+unfinished) // the same one may arrive twice at once
 	if err != nil {
 		return err
 	}
-	a := arrival{base, file.Name(), memory.New()}
+	a := receivedSnapshot{base, file.Name(), memory.New()}
 	_, err = io.Copy(disk.Paced(file), content) // to the last byte, as the old snapshots and the log give back more
 	if err = errors.Join(err, file.Sync(), file.Close()); err == nil {
 		err = s.check(&a)
@@ -243,7 +243,7 @@ func (s *Store) arrive(base journal.Base, content io.Reader) error {
 }
 
 // check reads a snapshot, one at a time, and tells whether it is whole and has the end that was announced.
-func (s *Store) check(a *arrival) error {
+func (s *Store) check(a *receivedSnapshot) error {
 	s.arriving.Lock()
 	defer s.arriving.Unlock()
 	base, _, err := readSnapshot(a.path, a.state.Restore)
@@ -259,7 +259,7 @@ func (s *Store) check(a *arrival) error {
 
 // install replaces the state by a snapshot that has arrived, which becomes the one to start from.
 func (s *Store) install(base journal.Base) error {
-	i := slices.IndexFunc(s.arrived, func(a arrival) bool { return a.base.Index == base.Index && a.base.Term == base.Term })
+	i := slices.IndexFunc(s.arrived, func(a receivedSnapshot) bool { return a.base.Index == base.Index && a.base.Term == base.Term })
 	if i < 0 {
 		return errors.New("it has not arrived")
 	}
@@ -274,9 +274,9 @@ func (s *Store) install(base journal.Base) error {
 	return nil
 }
 
-// forget drops the snapshots of other nodes that end before an entry that is applied. They were installed, or not wanted.
-func (s *Store) forget(applied uint64) {
-	s.arrived = slices.DeleteFunc(s.arrived, func(a arrival) bool {
+// dropStaleSnapshots drops the snapshots of other nodes that end before an entry that is applied. They were installed, or not wanted.
+func (s *Store) dropStaleSnapshots(applied uint64) {
+	s.arrived = slices.DeleteFunc(s.arrived, func(a receivedSnapshot) bool {
 		if a.base.Index > applied {
 			return false
 		}

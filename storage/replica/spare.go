@@ -59,13 +59,13 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 	return f.Open(name)
 }
 
-// roomEvery is how often a store looks whether it has its spare file: a start need not wait for one more sync, and the file may have been
+// spareCheckInterval is how often a store looks whether it has its spare file: a start need not wait for one more sync, and the file may have been
 // used.
-const roomEvery = 20 * time.Second
+const spareCheckInterval = 20 * time.Second
 
-// keepRoom keeps the room for the log until the store closes.
-func (s *Store) keepRoom() {
-	for s.pause(roomEvery) {
+// maintainSpare keeps the room for the log until the store closes.
+func (s *Store) maintainSpare() {
+	for s.pause(spareCheckInterval) {
 		if err := s.keepSpare(); err != nil {
 			s.config.Logger.Warn("the log could not reserve space for the case of a full disk", "cause", err)
 		}

@@ -63,7 +63,7 @@ func (c Config) withDefaults() Config {
 // storage error it takes nothing more: Failed is closed, and the process should exit and be started again.
 type Store struct {
 	shared.Reads // of the leadership that is under way
-	has
+	localReads
 	*Machine
 	config   Config
 	dir      *directory
@@ -80,16 +80,16 @@ type Store struct {
 	closed atomic.Bool
 	// recovering: the node does not know yet as whom it takes part, and others must not take it for somebody else.
 	recovering atomic.Bool
-	standing   standing
+	status     clusterStatus
 	// stays is the time, by clock, until which this node leads on although its disk is nearly full.
 	stays atomic.Int64
 
 	// Of the loop.
 	answers chan *Flight
-	writing *writing // the snapshot that is being written, or nil
+	writing *pendingSnapshot // the snapshot that is being written, or nil
 	// postponed is the time, by clock, before which no snapshot is written for which there was no room.
 	postponed time.Duration
-	arrived   []arrival
+	arrived   []receivedSnapshot
 
 	readers  readers // of snapshots
 	arriving sync.Mutex
@@ -109,8 +109,8 @@ var (
 	_ storage.Queue   = (*Store)(nil)
 )
 
-// openingPatience is how long a store may take to open before its log says why nobody is answered.
-const openingPatience = 10 * time.Second
+// slowOpenThreshold is how long a store may take to open before its log says why nobody is answered.
+const slowOpenThreshold = 10 * time.Second
 
 // Open opens the store in config.Dir. A node alone has caught up with its log then; of a cluster Lead tells when
 // this node leads.
@@ -122,7 +122,7 @@ func Open(config Config) (*Store, error) {
 		}
 	}
 	began := time.Now()
-	defer time.AfterFunc(openingPatience, func() {
+	defer time.AfterFunc(slowOpenThreshold, func() {
 		config.Logger.Info("the store is still being opened: it reads its log, or waits for a busy disk", "dir", config.Dir)
 	}).Stop()
 	dir, err := openDirectory(&config)
@@ -132,29 +132,29 @@ func Open(config Config) (*Store, error) {
 	s := &Store{
 		config: config, dir: dir, inbox: newInbox(), answers: make(chan *Flight, 64),
 		done: make(chan struct{}), failed: make(chan struct{}), stopping: make(chan struct{}), ended: make(chan struct{}),
-		standing: standing{changed: make(chan struct{})},
+		status: clusterStatus{changed: make(chan struct{})},
 	}
 	s.close = sync.OnceValue(s.end)
-	s.Machine = NewMachine((*world)(s))
-	s.has, s.Reads = s.state, s.reads()
+	s.Machine = NewMachine((*nodeHost)(s))
+	s.localReads, s.Reads = s.state, s.reads()
 	s.disk = disk.NewReserve(config.Dir, config.ReserveBytes, config.Logger)
 	s.memory = memory.NewReserve(s.state, config.Logger)
-	s.Machine.room, s.Machine.alone = s.room, config.Cluster == nil
+	s.Machine.checkSpace, s.Machine.standalone = s.checkSpace, config.Cluster == nil
 	if err := s.open(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the store in %s: %w", config.Dir, config.advise(err)), s.release())
 	}
 	if config.Cluster != nil {
 		s.recovering.Store(config.Cluster.Recover && s.log.Last() == 0)
 		s.links = links.New((*peer)(s), config.Cluster.Dial, config.Logger)
-		s.links.Follow(s.look().Wanted, config.Cluster.Members)
-		s.running.Go(s.tend)
+		s.links.Follow(s.currentView().Wanted, config.Cluster.Members)
+		s.running.Go(s.watchMembers)
 		for _, m := range config.Cluster.Members {
-			s.running.Go(func() { s.herald(m) })
+			s.running.Go(func() { s.sendLegacyHeartbeats(m) })
 		}
-		s.running.Go(s.meetItself)
+		s.running.Go(s.detectDuplicateNode)
 	}
 	if config.ReserveBytes > 0 {
-		s.running.Go(s.keepRoom)
+		s.running.Go(s.maintainSpare)
 	}
 	s.running.Go(s.answer)
 	s.running.Go(func() {
@@ -163,7 +163,7 @@ func Open(config Config) (*Store, error) {
 		if err := s.run(); err != nil {
 			s.fail(err)
 		}
-		(*world)(s).Stands(quorum.Standing{}) // answers who still waits
+		(*nodeHost)(s).Stands(quorum.Standing{}) // answers who still waits
 		for _, r := range s.inbox.close() {
 			s.answers <- &Flight{machine: s.Machine, requests: []*Request{r}, err: s.notLeading()}
 		}
@@ -220,7 +220,7 @@ func (s *Store) open() (err error) {
 		err = errLostLog
 	}
 	if err == nil && s.log.Last() > 0 { // the process may have ended before it had written the name of its log
-		err = s.dir.found(func() error { return nil })
+		err = s.dir.bootstrap(func() error { return nil })
 	}
 	if err != nil {
 		return err
@@ -253,7 +253,7 @@ func (s *Store) run() error {
 		timeout = s.config.Cluster.ElectionTimeout
 	}
 	node, err := quorum.Open(quorum.Config{
-		ID: s.Identity().number(), Timeout: timeout, Journal: s.log, Snapshot: s.restored, World: (*world)(s), Now: clock(), Logger: s.config.Logger,
+		ID: s.Identity().number(), Timeout: timeout, Journal: s.log, Snapshot: s.restored, World: (*nodeHost)(s), Now: clock(), Logger: s.config.Logger,
 	})
 	if err != nil {
 		return err
@@ -286,9 +286,9 @@ func (s *Store) Err() error {
 
 // Lead waits until this node leads and has applied all that was committed before, and returns that
 // leadership; the same again as long as it lasts. In a cluster the log names the members first: a server's directory that
-// becomes a node's leads at once, and another node may have the log that counts (see arrange).
+// becomes a node's leads at once, and another node may have the log that counts (see reconcile).
 func (s *Store) Lead(ctx context.Context) (leads *Leadership, err error) {
-	err = s.await(ctx, func(at *standing) bool {
+	err = s.await(ctx, func(at *clusterStatus) bool {
 		leads = s.leads.Load()
 		return leads != nil && (s.links == nil || at.view.named)
 	})
@@ -298,31 +298,31 @@ func (s *Store) Lead(ctx context.Context) (leads *Leadership, err error) {
 	return leads, nil
 }
 
-// world shows a Store to its node and its machine.
-type world Store
+// nodeHost adapts a Store to quorum.World and Host.
+type nodeHost Store
 
 var (
-	_ quorum.World = (*world)(nil)
-	_ Host         = (*world)(nil)
+	_ quorum.World = (*nodeHost)(nil)
+	_ Host         = (*nodeHost)(nil)
 )
 
-func (w *world) Send(m quorum.Message)            { w.links.Send(m) }
-func (w *world) Apply(entries []quorum.Committed) { w.Commit(entries) }
+func (w *nodeHost) Send(m quorum.Message)            { w.links.Send(m) }
+func (w *nodeHost) Apply(entries []quorum.Committed) { w.Commit(entries) }
 
-func (w *world) Clock() time.Duration  { return clock() }
-func (w *world) Take(r *Request) bool  { return w.inbox.submit(r) }
-func (w *world) Queue(r *Request) bool { return w.inbox.queue(r) }
-func (w *world) Land(f *Flight)        { w.answers <- f }
-func (w *world) Fail(err error)        { (*Store)(w).fail(err) }
-func (w *world) Err() error            { return (*Store)(w).Err() }
-func (w *world) Refusal() error        { return (*Store)(w).notLeading() }
+func (w *nodeHost) Clock() time.Duration  { return clock() }
+func (w *nodeHost) Take(r *Request) bool  { return w.inbox.submit(r) }
+func (w *nodeHost) Queue(r *Request) bool { return w.inbox.queue(r) }
+func (w *nodeHost) Land(f *Flight)        { w.answers <- f }
+func (w *nodeHost) Fail(err error)        { (*Store)(w).fail(err) }
+func (w *nodeHost) Err() error            { return (*Store)(w).Err() }
+func (w *nodeHost) Refusal() error        { return (*Store)(w).notLeading() }
 
-func (w *world) Install(base journal.Base) error { return (*Store)(w).install(base) }
+func (w *nodeHost) Install(base journal.Base) error { return (*Store)(w).install(base) }
 
 // Apply implements storage.Store.
 func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
-	if s.copies() {
-		return s.insist(ctx, b)
+	if s.inCopyMode() {
+		return s.applyWithRetry(ctx, b)
 	}
 	return shared.Apply(ctx, b, s.Submit)
 }
@@ -330,8 +330,8 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 // ReadsAtOnce implements storage.Store.
 func (s *Store) ReadsAtOnce() bool { return true }
 
-// present is the leadership that is under way.
-func (s *Store) present() (*Leadership, error) {
+// currentLeadership is the leadership that is under way.
+func (s *Store) currentLeadership() (*Leadership, error) {
 	if leads := s.leads.Load(); leads != nil && !s.closed.Load() {
 		return leads, nil
 	}
@@ -340,7 +340,7 @@ func (s *Store) present() (*Leadership, error) {
 
 // Submit implements storage.Store.
 func (s *Store) Submit(b *storage.Batch, done func(error)) error {
-	leads, err := s.present()
+	leads, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}
@@ -349,7 +349,7 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 
 // Enqueue implements storage.Queue.
 func (s *Store) Enqueue(b *storage.Batch, done func(error)) error {
-	leads, err := s.present()
+	leads, err := s.currentLeadership()
 	if err != nil {
 		return err
 	}

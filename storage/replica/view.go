@@ -71,9 +71,9 @@ func (v *View) members() (all []Member) {
 	return all
 }
 
-// news are the notes that the log lacks about the nodes. They are written in one entry: a leader that found only some of the
+// missingNotes are the notes that the log lacks about the nodes. They are written in one entry: a leader that found only some of the
 // members there would remove the others. The view has the new names afterwards; its copies, which other goroutines read, do not.
-func (v *View) news(cluster string) (notes []storage.Note) {
+func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 	v.Names = maps.Clone(v.Names)
 	if !v.named {
 		for _, m := range v.Wanted {
@@ -97,12 +97,12 @@ func (v *View) news(cluster string) (notes []storage.Note) {
 	return notes
 }
 
-// nearEnough is how many entries a node may lack when it gets its vote, or the lead.
-const nearEnough = 1000
+// maxPromotionLag is how many entries a node may lack when it gets its vote, or the lead.
+const maxPromotionLag = 1000
 
 func (v *View) isNear(id uint64) bool {
 	lacks, known := v.Behind[id]
-	return known && lacks <= nearEnough
+	return known && lacks <= maxPromotionLag
 }
 
 // canLead tells whether another node can lead in the place of this one.

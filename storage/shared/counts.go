@@ -14,13 +14,13 @@ type Counts struct {
 	known            atomic.Pointer[storage.Stats]
 }
 
-// patience bounds how long the server is asked: who reads figures gives up soon.
-const patience = 3 * time.Second
+// countTimeout bounds a query for statistics, whose readers give up soon.
+const countTimeout = 3 * time.Second
 
 // Stats asks the server what it holds, for less time when it is not ready. What it does
 // not tell now is as it was told last.
 func (c *Counts) Stats(timeout time.Duration, ready bool, ask func(context.Context) (storage.Stats, error)) storage.Stats {
-	timeout = min(timeout, patience)
+	timeout = min(timeout, countTimeout)
 	if !ready {
 		timeout /= 10
 	}

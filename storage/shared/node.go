@@ -79,7 +79,7 @@ func NewNode(cfg Config, leases Leases) *Node {
 
 // Join takes a worker id that nobody uses. Hold keeps it.
 func (n *Node) Join(ctx context.Context) error {
-	if err := n.alone(ctx); err != nil {
+	if err := n.awaitUniqueAddress(ctx); err != nil {
 		return err
 	}
 	worker, err := n.Choose(ctx)
@@ -101,9 +101,9 @@ func (n *Node) twin() error {
 	return fmt.Errorf("%w: another coordinator with the address %s uses %s; give each an address of its own (advertise)", ErrConfig, n.cfg.Address, n.cfg.Server)
 }
 
-// alone waits until no other node has the address: two would take each other's
+// awaitUniqueAddress waits until no other node has the address: two would take each other's
 // transactions for their own. What a crashed process held ends with its lease.
-func (n *Node) alone(ctx context.Context) error {
+func (n *Node) awaitUniqueAddress(ctx context.Context) error {
 	if n.cfg.Address == "" {
 		return nil
 	}
@@ -166,7 +166,7 @@ func (n *Node) Hold(ctx context.Context) {
 			return
 		}
 		if ctx.Err() == nil {
-			n.note(err)
+			n.recordRenewal(err)
 		}
 	}
 }
@@ -208,8 +208,8 @@ func (n *Node) Look(ctx context.Context) error {
 	return nil
 }
 
-// note keeps why the lease could not be renewed, and tells the log when that changes.
-func (n *Node) note(err error) {
+// recordRenewal keeps why the lease could not be renewed, and tells the log when that changes.
+func (n *Node) recordRenewal(err error) {
 	n.mu.Lock()
 	before := n.trouble
 	n.trouble = err

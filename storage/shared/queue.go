@@ -39,9 +39,9 @@ type Limits[R any] struct {
 	Beside int
 }
 
-// long is when a writer is not waited for any more: its connection may hang while others
+// stalledAfter is when a writer is not waited for any more: its connection may hang while others
 // do not.
-const long = 100 * time.Millisecond
+const stalledAfter = 100 * time.Millisecond
 
 // Queue holds requests until a writer is free, and then as many as may go together.
 type Queue[R any] struct {
@@ -107,7 +107,7 @@ func (q *Queue[R]) Serve(write func([]R)) {
 		if len(requests) == 0 {
 			return
 		}
-		late, began := time.AfterFunc(long, q.done), time.Now()
+		late, began := time.AfterFunc(stalledAfter, q.done), time.Now()
 		write(requests)
 		q.measure(len(requests), time.Since(began))
 		if late.Stop() {

@@ -68,7 +68,7 @@ func TestAWriterBesideAnother(t *testing.T) {
 		require.Equal(t, [][]int{{1}}, written())
 		put(2, 3)
 		require.Len(t, written(), 1, "too few for a writer beside the first")
-		time.Sleep(long)
+		time.Sleep(stalledAfter)
 		require.Equal(t, [][]int{{1}, {2, 3}}, written())
 		close(release)
 		q.Close()

@@ -217,9 +217,9 @@ func (c *change) locks(was, is map[claim]lockRow, untouched map[string]int) {
 	c.unlocked, c.unlockedBranches = slices.Sorted(maps.Keys(ends)), slices.Sorted(maps.Keys(branches))
 }
 
-// allowed is how long the SQL transaction may take: a transaction that has locked very many rows, in several steps that were each in time,
+// timeLimit is how long the SQL transaction may take: a transaction that has locked very many rows, in several steps that were each in time,
 // must be able to end.
-func (c *change) allowed(timeout time.Duration) time.Duration {
+func (c *change) timeLimit(timeout time.Duration) time.Duration {
 	return time.Duration(1+len(c.frees)+len(c.marks)) * timeout
 }
 
@@ -268,9 +268,9 @@ func (c *change) usedIDs(b *storage.Batch) {
 	}
 }
 
-// seen is the fingerprint of what stands in the stock tables. When it is another
+// stockFingerprint is the fingerprint of what stands in the stock tables. When it is another
 // one than this program left, another program has written.
-func (r *record) seen() int64 {
+func (r *record) stockFingerprint() int64 {
 	h := fnv.New64a()
 	text := strconv.AppendInt(nil, int64(r.Global.Status), 10)
 	for i := range r.Branches {

@@ -11,15 +11,15 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// lookAgain resumes the damaged transactions whose record has been corrected or removed.
-func (s *Store) lookAgain(ctx context.Context) error {
+// recheckDamaged resumes the damaged transactions whose record has been corrected or removed.
+func (s *Store) recheckDamaged(ctx context.Context) error {
 	xids := s.damages.Some(maxList)
 	if len(xids) == 0 {
 		return nil
 	}
 	records := make(map[string]*record)
 	st := in(s.dialect.statement(s.dialect.selectRecords("WHERE g.xid IN ")), xids)
-	if err := query(ctx, again{s}, st, into(records)); err != nil {
+	if err := query(ctx, retryingQuerier{s}, st, into(records)); err != nil {
 		return fmt.Errorf("check whether damaged transactions are repaired: %w", err)
 	}
 	for _, x := range xids {
@@ -90,7 +90,7 @@ func branchType(name string) (protocol.BranchType, error) {
 }
 
 // scanDue reads a transaction that is due.
-func scanDue(rows *sql.Rows) (d dueOne, err error) {
+func scanDue(rows *sql.Rows) (d dueTransaction, err error) {
 	var status int64
 	err = rows.Scan(&d.xid, &status, &d.at)
 	d.status = statusOf(status)

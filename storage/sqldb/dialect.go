@@ -86,9 +86,9 @@ const (
 	// raced: another SQL transaction was in the way. Nothing was written; the same
 	// again may succeed.
 	raced
-	// heldUp: another session has held a lock for longer than a statement waits.
+	// lockTimedOut: another session has held a lock for longer than a statement waits.
 	// Nothing was written.
-	heldUp
+	lockTimedOut
 	// elsewhere: this server takes no writes, or nothing at all, while another one may. Nothing
 	// was written.
 	elsewhere
@@ -151,7 +151,7 @@ var mysqlDialect = &dialect{
 		case 1213, 1062, 1020, 3101: // deadlock, duplicate key, changed since read, or at another server of a replication group
 			return raced
 		case 1205, 3572: // lock wait, NOWAIT
-			return heldUp
+			return lockTimedOut
 		case 1290, 1792, 1836, 1047, 3032: // --read-only, read-only transaction or mode, a node outside of its Galera cluster or replication group
 			return elsewhere
 		case 1021, 1114: // disk full, table full
@@ -215,7 +215,7 @@ var postgresqlDialect = &dialect{
 		case "40001", "40P01", "23505": // serialization, deadlock, unique
 			return raced
 		case "55P03": // lock not available
-			return heldUp
+			return lockTimedOut
 		case "25006": // read-only transaction
 			return elsewhere
 		case "25P03", "25P04": // the session was ended, as this program stood still

@@ -23,8 +23,8 @@ const (
 	javaQuiet = 15 // seconds
 )
 
-// dueOne is a transaction that is due.
-type dueOne struct {
+// dueTransaction is a transaction that is due.
+type dueTransaction struct {
 	xid    string
 	status protocol.GlobalStatus
 	at     int64
@@ -40,14 +40,14 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	defer cancel()
 	java := s.node.java.present()
 	some := limit*max(1, len(s.node.Nodes())) + s.damages.Count()
-	due, err := s.listDue(ctx, now, dueOne{}, some, java)
+	due, err := s.listDue(ctx, now, dueTransaction{}, some, java)
 	if mine := s.countMine(due); err == nil && len(due) >= some && 2*mine < limit {
-		var more []dueOne
-		more, err = s.lookFurther(ctx, now, due[len(due)-1], some, limit-mine, java)
+		var more []dueTransaction
+		more, err = s.listLaterDue(ctx, now, due[len(due)-1], some, limit-mine, java)
 		due = append(due, more...)
 	}
-	if err == nil && s.node.java.timeForStrays(java) {
-		var strays []dueOne
+	if err == nil && s.node.java.orphanScanDue(java) {
+		var strays []dueTransaction
 		strays, err = s.listStrays(ctx, now, some, java)
 		due = append(due, strays...)
 	}
@@ -62,16 +62,16 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	for _, d := range due {
 		_, again := listed[d.xid]
 		listed[d.xid] = struct{}{}
-		if !again && s.mine(d) && len(xids) < limit {
+		if !again && s.owns(d) && len(xids) < limit {
 			xids = append(xids, d.xid)
 		}
 	}
 	return xids, nil
 }
 
-// lookFurther lists due transactions after the oldest ones, which belong to another node that has fallen behind. There may be
+// listLaterDue lists due transactions after the oldest ones, which belong to another node that has fallen behind. There may be
 // very many of them, so each call goes on where the one before has ended. It ends where there is no room for more of this node's own.
-func (s *Store) lookFurther(ctx context.Context, now int64, oldest dueOne, limit, room int, java bool) ([]dueOne, error) {
+func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, room int, java bool) ([]dueTransaction, error) {
 	after := oldest
 	if reached := s.reached.Load(); reached != nil && reached.at >= oldest.at {
 		after = *reached
@@ -79,7 +79,7 @@ func (s *Store) lookFurther(ctx context.Context, now int64, oldest dueOne, limit
 	due, err := s.listDue(ctx, now, after, limit, java)
 	more := err == nil && len(due) == limit
 	for i, d := range due {
-		if s.mine(d) {
+		if s.owns(d) {
 			room--
 		}
 		if room == 0 {
@@ -95,16 +95,16 @@ func (s *Store) lookFurther(ctx context.Context, now int64, oldest dueOne, limit
 	return due, err
 }
 
-// mine tells whether this node looks after the transaction.
-func (s *Store) mine(d dueOne) bool {
+// owns tells whether this node looks after the transaction.
+func (s *Store) owns(d dueTransaction) bool {
 	_, id, err := xid.Parse(d.xid)
 	return err == nil && s.node.Mine(id) && !s.damages.Has(d.xid)
 }
 
-func (s *Store) countMine(due []dueOne) int {
+func (s *Store) countMine(due []dueTransaction) int {
 	n := 0
 	for _, d := range due {
-		if s.mine(d) {
+		if s.owns(d) {
 			n++
 		}
 	}
@@ -112,7 +112,7 @@ func (s *Store) countMine(due []dueOne) int {
 }
 
 // listDue lists transactions whose due time this program has written, the oldest after a given one first.
-func (s *Store) listDue(ctx context.Context, now int64, after dueOne, limit int, java bool) ([]dueOne, error) {
+func (s *Store) listDue(ctx context.Context, now int64, after dueTransaction, limit int, java bool) ([]dueTransaction, error) {
 	query := "SELECT q.xid, 0, q.due_at FROM qiao_global q"
 	if java {
 		query = "SELECT q.xid, g.status, q.due_at FROM qiao_global q JOIN global_table g ON g.xid=q.xid"
@@ -130,7 +130,7 @@ func (s *Store) listDue(ctx context.Context, now int64, after dueOne, limit int,
 
 // listStrays lists transactions that are due and of which this program has not
 // written so: another one began or decided them.
-func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool) ([]dueOne, error) {
+func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool) ([]dueTransaction, error) {
 	quiet := "g.gmt_modified<" + fmt.Sprintf(s.dialect.ago, javaQuiet)
 	deadline := now
 	if java {
@@ -149,9 +149,9 @@ func (s *Store) listStrays(ctx context.Context, now int64, limit int, java bool)
 	return s.collectDue(ctx, st.add(") ORDER BY g.gmt_modified, g.xid LIMIT ").param(limit))
 }
 
-func (s *Store) collectDue(ctx context.Context, st *statement) ([]dueOne, error) {
-	var due []dueOne
-	err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
+func (s *Store) collectDue(ctx context.Context, st *statement) ([]dueTransaction, error) {
+	var due []dueTransaction
+	err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 		d, err := scanDue(rows)
 		due = append(due, d)
 		return err

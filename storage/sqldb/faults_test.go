@@ -305,14 +305,14 @@ func TestAnUnansweredCommitOfAReplacedNode(t *testing.T) {
 		require.NoError(t, err)
 		mark := fmt.Sprintf("SELECT last_id FROM qiao_ids WHERE worker=%d", w.mark)
 		before := ids(t, s.db, mark)
-		committed, err := w.settle()
+		committed, err := w.resolveCommit()
 		require.NoError(t, err)
 		require.True(t, committed)
 		require.NotEqual(t, before, ids(t, s.db, mark), "a COMMIT that comes to another node of a Galera cluster later is in conflict")
 		for _, other := range []int64{-1_000_000, 1_000_000} { // the clocks of nodes differ
 			_, err = s.db.ExecContext(t.Context(), fmt.Sprintf("UPDATE qiao_ids SET last_id=%d WHERE worker=%d", w.commits+other, w.mark))
 			require.NoError(t, err)
-			_, err = w.settle()
+			_, err = w.resolveCommit()
 			require.ErrorIs(t, err, errMarkedByAnother)
 		}
 	})
@@ -480,7 +480,7 @@ func TestMariaDBRefuses(t *testing.T) {
 	set("SET GLOBAL max_connections=10")
 	db, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
-	s.forgetConnections()
+	s.closeIdleConnections()
 	require.Eventually(t, func() bool { // the server lets go of them in its own time
 		var name string
 		var connected int
@@ -626,11 +626,11 @@ func TestVeryManyRowsHaveMoreTime(t *testing.T) {
 	few.locks(held, held, nil)
 	frees.locks(held, nil, nil)
 	marks.locks(held, held, nil)
-	require.Equal(t, time.Second, few.allowed(time.Second))
+	require.Equal(t, time.Second, few.timeLimit(time.Second))
 	require.Equal(t, [][]int64{{0, 1}, {2}}, frees.frees)
-	require.Equal(t, 3*time.Second, frees.allowed(time.Second))
+	require.Equal(t, 3*time.Second, frees.timeLimit(time.Second))
 	require.Equal(t, [][]int64{{0, 1}, {2}}, marks.marks)
-	require.Equal(t, 3*time.Second, marks.allowed(time.Second))
+	require.Equal(t, 3*time.Second, marks.timeLimit(time.Second))
 }
 
 // A node whose clock is hours ahead takes nothing that is another's: the database's

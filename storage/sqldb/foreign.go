@@ -14,9 +14,9 @@ import (
 
 // What other programs, a Java coordinator above all, write into the stock tables.
 
-// notice counts what another program wrote as a Batch.
-func (r *record) notice() {
-	if r.left == r.seen() {
+// adoptForeignWrite counts what another program wrote as a Batch.
+func (r *record) adoptForeignWrite() {
+	if r.left == r.stockFingerprint() {
 		return
 	}
 	r.Revision++
@@ -108,7 +108,7 @@ func readBareLocks(ctx context.Context, q querier, d *dialect, records map[strin
 	}
 	slices.Sort(ids)
 	keys := make(map[int64]*lockKey)
-	err := d.ask(ctx, q, about(ids, func(part []int64) *statement {
+	err := d.runQueries(ctx, q, chunkedQueries(ids, func(part []int64) *statement {
 		return in(d.statement("SELECT branch_id, row_key FROM lock_table WHERE branch_id IN "), part).add(" ORDER BY branch_id, row_key")
 	}, func(rows *sql.Rows) error {
 		var id int64

@@ -47,7 +47,7 @@ type record struct {
 	// created tells when each branch was created, in microseconds since 1970,
 	// ascending in the order of the branches. Records share it, so it may have branches that are gone.
 	created map[int64]int64
-	// left is what seen was when this program last wrote the transaction.
+	// left is what stockFingerprint was when this program last wrote the transaction.
 	left int64
 	// decided is the status that this program gave it, 0 when none; outcome how it
 	// has ended should another program remove it, 0 when that cannot be told.
@@ -118,23 +118,23 @@ func (g *group) decide() bool {
 	g.after = make(map[string]*record)
 	for i, b := range g.batches {
 		if g.results[i] == nil {
-			g.results[i] = g.one(b, g.wanted[i])
+			g.results[i] = g.decideBatch(b, g.wanted[i])
 		}
 	}
 	return len(g.after) > 0
 }
 
-// now is how the transaction stands after the Batches decided so far.
-func (g *group) now(x string) *record {
+// current is how the transaction stands after the Batches decided so far.
+func (g *group) current(x string) *record {
 	if r := g.after[x]; r != nil {
 		return r
 	}
 	return g.before[x]
 }
 
-// one decides b.
-func (g *group) one(b *storage.Batch, wanted []storage.RowKey) error {
-	r := g.now(b.XID)
+// decideBatch decides b.
+func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
+	r := g.current(b.XID)
 	if r != nil && r.damage != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, r.damage)
 	}
@@ -175,7 +175,7 @@ func (g *group) one(b *storage.Batch, wanted []storage.RowKey) error {
 			g.holders[row] = holder{xid: b.XID, branch: branch}
 		}
 	}
-	g.after[b.XID] = r.then(next, b, g.micros)
+	g.after[b.XID] = r.successor(next, b, g.micros)
 	return nil
 }
 
@@ -197,14 +197,14 @@ func (g *group) checkBegin(b *storage.Batch) error {
 // lock describes a holder as it is now.
 func (g *group) lock(h holder) storage.Lock {
 	lock := storage.Lock{XID: h.xid, BranchID: h.branch, Status: h.status}
-	if r := g.now(h.xid); r != nil {
+	if r := g.current(h.xid); r != nil {
 		lock.Status = r.Global.Status
 	}
 	return lock
 }
 
-// then is the record with the state that batch leads to; clock is the database's.
-func (r *record) then(next storage.State, batch *storage.Batch, clock int64) *record {
+// successor is the record with the state that batch leads to; clock is the database's.
+func (r *record) successor(next storage.State, batch *storage.Batch, clock int64) *record {
 	n := &record{State: next, created: r.created, decided: r.decided, outcome: r.outcome, bare: r.bare}
 	if batch.Global != nil {
 		n.decided, n.outcome = next.Global.Status, outcomeIfRemoved(&next)

@@ -109,8 +109,8 @@ func (j *java) present() bool {
 	return time.Since(j.seen) < j.memory
 }
 
-// timeForStrays tells whether what other programs left should be looked for now.
-func (j *java) timeForStrays(java bool) bool {
+// orphanScanDue tells whether what other programs left should be looked for now.
+func (j *java) orphanScanDue(java bool) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	wait := straysSeldom
@@ -146,9 +146,9 @@ func workOf(s protocol.GlobalStatus) []work {
 }
 
 // mayDo takes the work of the transactions, and returns those whose work it got.
-func (j *java) mayDo(ctx context.Context, due []dueOne) ([]dueOne, error) {
+func (j *java) mayDo(ctx context.Context, due []dueTransaction) ([]dueTransaction, error) {
 	got := make(map[work]bool)
-	var mine []dueOne
+	var mine []dueTransaction
 	for _, d := range due {
 		all := true
 		for _, w := range workOf(d.status) {
@@ -184,12 +184,12 @@ func (j *java) use(ctx context.Context, w work) (bool, error) {
 	if resting {
 		return false, nil
 	}
-	return j.take(ctx, w)
+	return j.acquire(ctx, w)
 }
 
-// take takes a kind of work, or keeps it for longer. Nodes of this program have it
+// acquire takes a kind of work, or keeps it for longer. Nodes of this program have it
 // together, as each does its own share.
-func (j *java) take(ctx context.Context, w work) (bool, error) {
+func (j *java) acquire(ctx context.Context, w work) (bool, error) {
 	d, asked := j.n.s.dialect, time.Now()
 	st := d.statement("UPDATE distributed_lock SET lock_value=").param(j.holds())
 	st.add(", expire=" + d.clock + "+").param(j.hold.Milliseconds()).add(" WHERE lock_key=").param(string(w))
@@ -213,9 +213,9 @@ func (j *java) take(ctx context.Context, w work) (bool, error) {
 
 func (j *java) holds() string { return holdPrefix + strconv.Itoa(j.n.WorkerID()) }
 
-// look finds traces of Java coordinators, and leaves marks where there are none.
+// detect finds traces of Java coordinators, and leaves marks where there are none.
 // After the first look it may not know; then the next one tells.
-func (j *java) look(ctx context.Context, first bool) (unsure bool, err error) {
+func (j *java) detect(ctx context.Context, first bool) (unsure bool, err error) {
 	d := j.n.s.dialect
 	type found struct {
 		value   string
@@ -223,7 +223,7 @@ func (j *java) look(ctx context.Context, first bool) (unsure bool, err error) {
 	}
 	rows, clock, asked := make(map[work]found), int64(0), time.Now()
 	st := in(d.statement("SELECT lock_key, lock_value, COALESCE(expire,0), "+d.clock+" FROM distributed_lock WHERE lock_key IN "), works)
-	err = query(ctx, again{j.n.s}, st, func(r *sql.Rows) error {
+	err = query(ctx, retryingQuerier{j.n.s}, st, func(r *sql.Rows) error {
 		var key string
 		var f found
 		err := r.Scan(&key, &f.value, &f.expires, &clock)
@@ -243,7 +243,7 @@ func (j *java) look(ctx context.Context, first bool) (unsure bool, err error) {
 		case !there:
 			err = j.firstMark(ctx, w)
 		case strings.HasPrefix(value, markPrefix):
-			j.saw(trace(value, clock), clock)
+			j.recordTrace(trace(value, clock), clock)
 		case strings.HasPrefix(value, holdPrefix):
 			if f.expires < clock {
 				err = j.mark(ctx, w, f.value, f.expires)
@@ -252,7 +252,7 @@ func (j *java) look(ctx context.Context, first bool) (unsure bool, err error) {
 			unsure = true // the row may be as Seata's script made it
 			err = j.mark(ctx, w, f.value, f.expires)
 		default:
-			j.saw(trace(value, clock), clock)
+			j.recordTrace(trace(value, clock), clock)
 			if f.expires < clock {
 				err = j.mark(ctx, w, f.value, f.expires)
 			}
@@ -274,8 +274,8 @@ func (j *java) lost(w work, at time.Time) {
 	}
 }
 
-// saw notes a trace from a moment of the database's clock, now in milliseconds.
-func (j *java) saw(stamp, clock int64) {
+// recordTrace notes a trace from a moment of the database's clock, now in milliseconds.
+func (j *java) recordTrace(stamp, clock int64) {
 	ahead := clock/1000 + maxAhead
 	j.mu.Lock()
 	if j.stamp > ahead {
@@ -288,7 +288,7 @@ func (j *java) saw(stamp, clock int64) {
 	}
 	j.mu.Unlock()
 	if newer {
-		j.n.s.memory.forgetAll() // after seen is set: nothing is remembered from now on
+		j.n.s.cache.invalidateAll() // after seen is set: nothing is remembered from now on
 	}
 }
 
@@ -297,7 +297,7 @@ func (j *java) saw(stamp, clock int64) {
 // another table, a Java coordinator leaves no other trace.
 func (j *java) wrote(clock int64) {
 	before := j.present()
-	j.saw(clock/1000, clock)
+	j.recordTrace(clock/1000, clock)
 	j.mu.Lock()
 	told := j.silent
 	j.silent = j.silent || !before
@@ -310,12 +310,12 @@ func (j *java) wrote(clock int64) {
 
 // traces asks for traces of Java coordinators, as each group does: a Java coordinator
 // takes its rows before it serves a client. It also tells the database's clock.
-func (j *java) traces(micros *int64) question {
+func (j *java) traces(micros *int64) rowQuery {
 	st := j.n.s.dialect.statement("SELECT lock_value, " + j.n.s.dialect.micros + " FROM distributed_lock")
-	return question{in(st.add(" WHERE lock_key IN "), works), func(rows *sql.Rows) error {
+	return rowQuery{in(st.add(" WHERE lock_key IN "), works), func(rows *sql.Rows) error {
 		var value string
 		err := rows.Scan(&value, micros)
-		j.saw(trace(value, *micros/1000), *micros/1000)
+		j.recordTrace(trace(value, *micros/1000), *micros/1000)
 		return err
 	}}
 }
@@ -364,7 +364,7 @@ func (j *java) mark(ctx context.Context, w work, value string, expires int64) er
 func (j *java) keep(ctx context.Context) error {
 	present, now := j.present(), time.Now()
 	if present {
-		if _, err := j.take(ctx, timeOuts); err != nil {
+		if _, err := j.acquire(ctx, timeOuts); err != nil {
 			return err
 		}
 	}
@@ -378,11 +378,11 @@ func (j *java) keep(ctx context.Context) error {
 		j.rests[w] = now.Add(restTime)
 	}
 	j.mu.Unlock()
-	return j.give(ctx, back)
+	return j.release(ctx, back)
 }
 
-// give gives work back.
-func (j *java) give(ctx context.Context, back []work) error {
+// release gives work back.
+func (j *java) release(ctx context.Context, back []work) error {
 	for _, w := range back {
 		j.mu.Lock()
 		delete(j.taken, w)
@@ -396,13 +396,13 @@ func (j *java) give(ctx context.Context, back []work) error {
 	return nil
 }
 
-// giveAll gives all work back.
-func (j *java) giveAll(ctx context.Context) error {
+// releaseAll gives all work back.
+func (j *java) releaseAll(ctx context.Context) error {
 	var back []work
 	j.mu.Lock()
 	for w := range j.taken {
 		back = append(back, w)
 	}
 	j.mu.Unlock()
-	return j.give(ctx, back)
+	return j.release(ctx, back)
 }

@@ -31,7 +31,7 @@ func (j asJava) exec(statement string, args ...any) int64 {
 	require.NoError(j.t, err, statement)
 	// As the trace does that a Java coordinator leaves when it starts. These tests decide by
 	// themselves whether it still counts as there.
-	j.s.memory.forgetAll()
+	j.s.cache.invalidateAll()
 	return n
 }
 
@@ -423,7 +423,7 @@ func TestALateBranchComesBack(t *testing.T) {
 		for range 2 {
 			require.NoError(t, s.reap(t.Context()))
 		}
-		require.NoError(t, s.revive(t.Context(), []late{{xid: back.XID, id: 1000, branch: 1005, outcome: protocol.StatusRollbacked}}),
+		require.NoError(t, s.revive(t.Context(), []lateRegistration{{xid: back.XID, id: 1000, branch: 1005, outcome: protocol.StatusRollbacked}}),
 			"another node was faster")
 		for x, want := range map[string]protocol.GlobalStatus{
 			back.XID: protocol.StatusRollbackRetrying, committed.XID: protocol.StatusAsyncCommitting, confirmed.XID: protocol.StatusCommitRetrying,
@@ -500,7 +500,7 @@ func (j asJava) release(w work) {
 
 func (j asJava) present() bool {
 	j.t.Helper()
-	_, err := j.s.node.java.look(j.t.Context(), false)
+	_, err := j.s.node.java.detect(j.t.Context(), false)
 	require.NoError(j.t, err)
 	return j.s.node.java.present()
 }
@@ -604,7 +604,7 @@ func TestWorkThatAnotherNodeGaveBackIsJavas(t *testing.T) {
 		}
 		require.True(t, use(s))
 		require.True(t, use(other))
-		require.NoError(t, other.node.java.giveAll(t.Context()))
+		require.NoError(t, other.node.java.releaseAll(t.Context()))
 		require.True(t, java.acquire(committed))
 		require.True(t, java.present())
 		require.False(t, use(s))
@@ -645,15 +645,15 @@ func TestAJavaCoordinatorIsForgotten(t *testing.T) {
 // The database's clock is put back, or another server takes over whose clock is behind. What a Java coordinator does is noticed all the same.
 func TestAJavaCoordinatorIsSeenAfterTheClockWasPutBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := newJava(&node{s: &Store{memory: &memory{}}}, Config{})
+		j := newJava(&node{s: &Store{cache: &recordCache{}}}, Config{})
 		const before, after = 7_200_000, 3_600_000 // milliseconds
-		j.saw(trace(javaAddress, before), before)
+		j.recordTrace(trace(javaAddress, before), before)
 		require.True(t, j.present())
 		time.Sleep(javaMemory)
 		require.False(t, j.present())
-		j.saw(trace(markPrefix+"7200", after), after)
+		j.recordTrace(trace(markPrefix+"7200", after), after)
 		require.False(t, j.present(), "a mark from before tells nothing")
-		j.saw(trace(javaAddress, after), after)
+		j.recordTrace(trace(javaAddress, after), after)
 		require.True(t, j.present())
 		require.Equal(t, markPrefix+"3600", j.marking())
 	})
@@ -692,17 +692,17 @@ func TestAWorkerIDThatJavaHasIsGivenUp(t *testing.T) {
 		java := asJava{t, s}
 		mine := int64(s.WorkerID())<<storage.SequenceBits + 500
 		begin(t, s, mine, "t:1") // its XID has this node's address
-		require.NoError(t, s.node.clear(t.Context()))
+		require.NoError(t, s.node.cleanUp(t.Context()))
 		require.EqualValues(t, mine>>storage.SequenceBits, s.WorkerID())
 		java.begin(mine+100, time.Now(), time.Minute)
-		require.NoError(t, s.node.clear(t.Context()))
+		require.NoError(t, s.node.cleanUp(t.Context()))
 		second := int64(s.WorkerID())
 		require.NotEqual(t, mine>>storage.SequenceBits, second)
 		require.NoError(t, s.node.renew(t.Context()))
 		require.Equal(t, []int64{second}, ids(t, s.db, "SELECT worker FROM qiao_node"))
 
 		java.register(xid.New("10.0.0.1:8091", mine), second<<storage.SequenceBits+7, "TCC")
-		require.NoError(t, s.node.clear(t.Context()))
+		require.NoError(t, s.node.cleanUp(t.Context()))
 		require.NotEqual(t, second, int64(s.WorkerID()))
 	})
 }

@@ -42,14 +42,14 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	n.Node = shared.NewNode(shared.Config{Server: "the database", Address: cfg.Address, Lease: cfg.Lease, Logger: cfg.Logger}, n)
 	n.java = newJava(n, cfg)
 	// Before there is a lease, which does not wait.
-	unsure, err := n.java.look(ctx, true)
+	unsure, err := n.java.detect(ctx, true)
 	if unsure && err == nil {
 		select {
 		case <-time.After(javaPeriod):
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
-		_, err = n.java.look(ctx, false)
+		_, err = n.java.detect(ctx, false)
 	}
 	if err != nil {
 		return nil, err
@@ -61,16 +61,16 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 // ended, so that a process that only stood still finds out that it has been replaced.
 func (n *node) Twins(ctx context.Context) (int, error) {
 	ended := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.clock)
-	if _, err := ended.exec(ctx, again{n.s}); err != nil {
+	if _, err := ended.exec(ctx, retryingQuerier{n.s}); err != nil {
 		return 0, err
 	}
-	return n.twins(ctx)
+	return n.countDuplicates(ctx)
 }
 
-// twins counts the rows of other nodes that have the address.
-func (n *node) twins(ctx context.Context) (count int, err error) {
+// countDuplicates counts the rows of other nodes that have the address.
+func (n *node) countDuplicates(ctx context.Context) (count int, err error) {
 	st := n.s.dialect.statement("SELECT COUNT(*) FROM qiao_node WHERE address=").param(n.address).add(" AND token<>").param(n.token)
-	err = query(ctx, again{n.s}, st, func(rows *sql.Rows) error { return rows.Scan(&count) })
+	err = query(ctx, retryingQuerier{n.s}, st, func(rows *sql.Rows) error { return rows.Scan(&count) })
 	return count, err
 }
 
@@ -79,7 +79,7 @@ func (n *node) twins(ctx context.Context) (count int, err error) {
 func (n *node) Used(ctx context.Context) (map[int]bool, error) {
 	used := make(map[int]bool)
 	st := n.s.dialect.statement(fmt.Sprintf("SELECT DISTINCT transaction_id >> %d FROM global_table WHERE transaction_id IS NOT NULL", storage.SequenceBits))
-	err := query(ctx, again{n.s}, st, func(rows *sql.Rows) error {
+	err := query(ctx, retryingQuerier{n.s}, st, func(rows *sql.Rows) error {
 		var worker int
 		err := rows.Scan(&worker)
 		used[worker] = true
@@ -131,7 +131,7 @@ func (n *node) renew(ctx context.Context) error {
 	asked := time.Now()
 	st := d.statement("UPDATE qiao_node SET expires_at=" + d.clock + "+").param(n.lease.Milliseconds())
 	st.add(" WHERE worker=").param(n.WorkerID()).add(" AND token=").param(n.token)
-	result, err := st.exec(ctx, again{n.s})
+	result, err := st.exec(ctx, retryingQuerier{n.s})
 	if err != nil {
 		return err
 	}
@@ -145,14 +145,14 @@ func (n *node) renew(ctx context.Context) error {
 // rejoin takes a worker id again when the row of the lease is gone or another's. A row of its
 // own may be there all the same: of an attempt to take one that was not answered.
 func (n *node) rejoin(ctx context.Context) error {
-	twins, err := n.twins(ctx)
+	twins, err := n.countDuplicates(ctx)
 	if err != nil {
 		return fmt.Errorf("look for other nodes: %w", err)
 	}
 	if twins > 0 {
 		return fmt.Errorf("%w: another coordinator has the address %q", ErrLeaseLost, n.address)
 	}
-	old, worker, err := n.change(ctx)
+	old, worker, err := n.changeWorkerID(ctx)
 	if err != nil {
 		return err
 	}
@@ -161,8 +161,8 @@ func (n *node) rejoin(ctx context.Context) error {
 	return nil
 }
 
-// change takes another worker id.
-func (n *node) change(ctx context.Context) (old, worker int, err error) {
+// changeWorkerID takes another worker id.
+func (n *node) changeWorkerID(ctx context.Context) (old, worker int, err error) {
 	if worker, err = n.Choose(ctx); err != nil {
 		return 0, 0, err
 	}
@@ -180,7 +180,7 @@ func (n *node) Live(ctx context.Context) (live []storage.Node, err error) {
 
 // list lists the nodes that a query finds.
 func (n *node) list(ctx context.Context, st *statement) (live []storage.Node, err error) {
-	err = query(ctx, again{n.s}, st.add(" ORDER BY worker"), func(rows *sql.Rows) error {
+	err = query(ctx, retryingQuerier{n.s}, st.add(" ORDER BY worker"), func(rows *sql.Rows) error {
 		var other storage.Node
 		err := rows.Scan(&other.Worker, &other.Address)
 		live = append(live, other)
@@ -193,18 +193,18 @@ func (n *node) list(ctx context.Context, st *statement) (live []storage.Node, er
 // read: somebody may have locked it.
 func (n *node) Tend(ctx context.Context) error {
 	st := n.s.dialect.statement("SELECT xid FROM global_table LIMIT 1")
-	if err := query(ctx, again{n.s}, st, func(*sql.Rows) error { return nil }); err != nil {
-		if n.s.dialect.failure(err) == heldUp {
-			err = fmt.Errorf("%w: %w", errHeldUp, err)
+	if err := query(ctx, retryingQuerier{n.s}, st, func(*sql.Rows) error { return nil }); err != nil {
+		if n.s.dialect.failure(err) == lockTimedOut {
+			err = fmt.Errorf("%w: %w", errLockTimeout, err)
 		}
 		return fmt.Errorf("read global_table: %w", err)
 	}
 	return nil
 }
 
-// fit answers why this node may not write, or nil. The database does not look at the lease
+// checkWritable answers why this node may not write, or nil. The database does not look at the lease
 // of who writes.
-func (n *node) fit() error {
+func (n *node) checkWritable() error {
 	if err := n.Fit(); err != nil {
 		return err
 	}
@@ -217,20 +217,19 @@ func (n *node) fit() error {
 		(time.Since(n.until) + n.lease).Round(time.Second), cmp.Or(n.Trouble(), context.DeadlineExceeded))
 }
 
-// away answers why nothing need be asked of the database, which would only be waited for,
-// or nil.
-func (n *node) away() error {
+// checkReachable returns an error while the database is known to be unreachable, so that callers fail fast.
+func (n *node) checkReachable() error {
 	if n.Trouble() == nil {
 		return nil
 	}
-	return n.fit()
+	return n.checkWritable()
 }
 
 // leave gives the worker id back.
 func (n *node) leave(ctx context.Context) error {
-	given := n.java.giveAll(ctx)
+	given := n.java.releaseAll(ctx)
 	st := n.s.dialect.statement("DELETE FROM qiao_node WHERE worker=").param(n.WorkerID()).add(" AND token=").param(n.token)
-	if _, err := st.exec(ctx, again{n.s}); err != nil {
+	if _, err := st.exec(ctx, retryingQuerier{n.s}); err != nil {
 		return errors.Join(given, fmt.Errorf("give worker id %d back: %w", n.WorkerID(), err))
 	}
 	return given

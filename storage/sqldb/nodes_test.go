@@ -130,15 +130,15 @@ func TestNodesShareADatabase(t *testing.T) {
 		}
 		require.Equal(t, ofOne[:1], next)
 		one.reached.Store(nil)
-		first, err := one.lookFurther(t.Context(), 2000, dueOne{}, 3, 3, false)
+		first, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 3, 3, false)
 		require.NoError(t, err)
-		second, err := one.lookFurther(t.Context(), 2000, dueOne{}, 3, 3, false)
+		second, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 3, 3, false)
 		require.NoError(t, err)
 		require.Len(t, append(first, second...), 6, "however many there are")
 		require.Less(t, first[2].xid, second[0].xid)
 		one.reached.Store(nil)
 		for _, own := range ofOne[:3] {
-			some, err := one.lookFurther(t.Context(), 2000, dueOne{}, 100, 1, false)
+			some, err := one.listLaterDue(t.Context(), 2000, dueTransaction{}, 100, 1, false)
 			require.NoError(t, err)
 			require.Equal(t, own, some[len(some)-1].xid, "none is passed over")
 		}
@@ -321,7 +321,7 @@ func TestADatabaseThatIsReadOnly(t *testing.T) {
 		require.NoError(t, err)
 	}
 	readOnly("on")
-	s.forgetConnections() // the next ones are read-only
+	s.closeIdleConnections() // the next ones are read-only
 	b := &storage.Batch{XID: xid.New("10.0.0.1:8091", 200), Global: &storage.Global{ID: 200, Status: protocol.StatusBegin, BeganAt: 1, TimeoutMillis: 1}}
 	require.ErrorIs(t, s.Apply(t.Context(), b), storage.ErrUnavailable)
 	readOnly("off")

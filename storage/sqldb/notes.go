@@ -17,7 +17,7 @@ var (
 // PutNote implements storage.Movable. The groups are in Seata's table for them,
 // where a Java coordinator finds them too; other notes have one of ours.
 func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
-	if err := errors.Join(s.open(ctx), s.node.fit()); err != nil {
+	if err := errors.Join(s.open(ctx), s.node.checkWritable()); err != nil {
 		return err
 	}
 	st, err := s.noteStatement(n)
@@ -32,7 +32,7 @@ func (s *Store) PutNote(ctx context.Context, n storage.Note) error {
 
 // SwapNote implements storage.Movable.
 func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error {
-	err := errors.Join(s.open(ctx), s.node.fit(), s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key))
+	err := errors.Join(s.open(ctx), s.node.checkWritable(), s.widths.fits("qiao_note.kind", n.Kind), s.widths.fits("qiao_note.note_key", n.Key))
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *Store) SwapNote(ctx context.Context, old string, n storage.Note) error 
 	}
 	now := ""
 	st := s.dialect.statement("SELECT value FROM qiao_note WHERE kind=").param(n.Kind).add(" AND note_key=").param(n.Key)
-	if err := query(ctx, again{s}, st, func(rows *sql.Rows) error { return rows.Scan(&now) }); err != nil {
+	if err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error { return rows.Scan(&now) }); err != nil {
 		return s.failed("read a note of kind "+n.Kind, err)
 	}
 	if now != n.Value {
@@ -136,7 +136,7 @@ func (s *Store) Notes(ctx context.Context, kind string) ([]storage.Note, error) 
 			return err
 		}
 	}
-	if err := query(ctx, again{s}, st, row); err != nil {
+	if err := query(ctx, retryingQuerier{s}, st, row); err != nil {
 		return nil, s.failed("read the notes of kind "+kind, err)
 	}
 	return notes, nil
@@ -157,7 +157,7 @@ func (s *Store) Outcomes(ctx context.Context, f func(storage.Outcome) bool) erro
 		}
 		var page []storage.Outcome
 		st := s.dialect.statement("SELECT transaction_id, outcome, expires_at FROM qiao_tombstone WHERE transaction_id>").param(after)
-		err := query(ctx, again{s}, st.add(" ORDER BY transaction_id LIMIT ").param(scanPage), func(rows *sql.Rows) error {
+		err := query(ctx, retryingQuerier{s}, st.add(" ORDER BY transaction_id LIMIT ").param(scanPage), func(rows *sql.Rows) error {
 			var g storage.Outcome
 			err := rows.Scan(&g.ID, &g.Outcome, &g.ExpiresAt)
 			page = append(page, g)

@@ -26,34 +26,34 @@ type querier interface {
 // maxList bounds the lists of one statement.
 const maxList = 1000
 
-// question is a query and what takes each of its rows.
-type question struct {
+// rowQuery is a query with a callback for its rows.
+type rowQuery struct {
 	st  *statement
 	row func(*sql.Rows) error
 }
 
-// about asks for every part of values.
-func about[T any](values []T, build func(part []T) *statement, row func(*sql.Rows) error) (all []question) {
+// chunkedQueries builds a query for each chunk of values.
+func chunkedQueries[T any](values []T, build func(part []T) *statement, row func(*sql.Rows) error) (all []rowQuery) {
 	for len(values) > 0 {
 		n, size := 0, int64(0)
 		for n < len(values) && n < maxList && size < maxScript {
 			size += valueBytes(values[n])
 			n++
 		}
-		all = append(all, question{build(values[:n]), row})
+		all = append(all, rowQuery{build(values[:n]), row})
 		values = values[n:]
 	}
 	return all
 }
 
-// ask asks the questions in their order, in as few round trips as the database allows.
-func (d *dialect) ask(ctx context.Context, q querier, all ...question) error {
+// runQueries runs queries in order, in as few round trips as the database allows.
+func (d *dialect) runQueries(ctx context.Context, q querier, all ...rowQuery) error {
 	for len(all) > 0 {
 		n := 1
 		for size := all[0].st.text.Len(); d.scripts && n < len(all) && size < maxScript; n++ {
 			size += all[n].st.text.Len()
 		}
-		if err := together(ctx, q, all[:n]); err != nil {
+		if err := runInOneTrip(ctx, q, all[:n]); err != nil {
 			return err
 		}
 		all = all[n:]
@@ -61,8 +61,8 @@ func (d *dialect) ask(ctx context.Context, q querier, all ...question) error {
 	return nil
 }
 
-// together asks questions in one round trip.
-func together(ctx context.Context, q querier, all []question) error {
+// runInOneTrip sends several queries in one round trip.
+func runInOneTrip(ctx context.Context, q querier, all []rowQuery) error {
 	var text strings.Builder
 	for i, one := range all {
 		if i > 0 {
@@ -104,7 +104,7 @@ func valueBytes(value any) int64 {
 
 // query runs a statement and hands out its rows.
 func query(ctx context.Context, q querier, s *statement, row func(*sql.Rows) error) error {
-	return together(ctx, q, []question{{s, row}})
+	return runInOneTrip(ctx, q, []rowQuery{{s, row}})
 }
 
 // read fills in what the group is decided by. The rows of its transactions stay
@@ -116,11 +116,11 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	var known map[string]*record
 	var begun []int64
 	if !g.doubts {
-		known, others = s.memory.split(others)
+		known, others = s.cache.lookup(others)
 		begun, others = g.beginnings(others)
 	}
 	foreign := false
-	err := d.ask(ctx, tx, slices.Concat([]question{s.node.java.traces(&g.micros)},
+	err := d.runQueries(ctx, tx, slices.Concat([]rowQuery{s.node.java.traces(&g.micros)},
 		g.lockAll(d, known, others, &foreign), d.full(others, g.before), askTombstones(d, begun, g.tombstones), askHolders(d, g.rows(), g.holders))...)
 	if err != nil {
 		return fmt.Errorf("read the transactions: %w", err)
@@ -128,7 +128,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	if foreign {
 		s.node.java.wrote(g.micros / 1000)
 	}
-	if s.memory.foreign() {
+	if s.cache.foreign() {
 		for x := range known {
 			delete(g.before, x)
 		}
@@ -168,7 +168,7 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 	if len(changed) > 0 {
 		slices.Sort(changed)
 		clear(g.holders) // as they are after the wait for the transactions' rows
-		if err := d.ask(ctx, tx, slices.Concat(d.full(changed, g.before), askHolders(d, g.rows(), g.holders))...); err != nil {
+		if err := d.runQueries(ctx, tx, slices.Concat(d.full(changed, g.before), askHolders(d, g.rows(), g.holders))...); err != nil {
 			return fmt.Errorf("read the transactions that others changed: %w", err)
 		}
 	}
@@ -190,9 +190,9 @@ func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[st
 			_ = s.damages.Found(r.XID, r.damage) // decide answers with it
 			continue
 		}
-		r.notice()
+		r.adoptForeignWrite()
 	}
-	if err := d.ask(ctx, tx, askTombstones(d, idsOf(missing), g.tombstones)...); err != nil {
+	if err := d.runQueries(ctx, tx, askTombstones(d, idsOf(missing), g.tombstones)...); err != nil {
 		return fmt.Errorf("read the tombstones: %w", err)
 	}
 	return nil
@@ -217,7 +217,7 @@ func idsOf(xids []string) (ids []int64) {
 // A Java coordinator counts no revision, and may have its rows of distributed_lock elsewhere,
 // or none. foreign tells that Seata's tables have something else of a transaction than its
 // revision says. Branches are counted only where recounts asks for it.
-func (g *group) lockAll(d *dialect, known map[string]*record, others []string, foreign *bool) []question {
+func (g *group) lockAll(d *dialect, known map[string]*record, others []string, foreign *bool) []rowQuery {
 	ids := make(map[int64]*record, len(known)+len(others))
 	for _, id := range idsOf(others) {
 		ids[id] = nil
@@ -231,7 +231,7 @@ func (g *group) lockAll(d *dialect, known map[string]*record, others []string, f
 			decided += "," + strconv.FormatInt(r.Global.ID, 10)
 		}
 	}
-	return about(slices.Sorted(maps.Keys(ids)), func(part []int64) *statement {
+	return chunkedQueries(slices.Sorted(maps.Keys(ids)), func(part []int64) *statement {
 		return in(d.statement(fmt.Sprintf(d.revisions, decided)), part).add(" ORDER BY q.transaction_id FOR UPDATE").add(d.ofRevisions)
 	}, func(rows *sql.Rows) error {
 		var id, revision, left, status, branches int64 // what somebody wrote there may be nonsense
@@ -255,15 +255,15 @@ func (d *dialect) use(index string) string {
 
 // full asks for all of transactions that are locked. A Java coordinator knows the lock of
 // the row in global_table alone.
-func (d *dialect) full(xids []string, records map[string]*record) (all []question) {
+func (d *dialect) full(xids []string, records map[string]*record) (all []rowQuery) {
 	forUpdate := " FOR UPDATE"
 	if !d.lockingJoin {
 		forUpdate = ""
-		all = about(xids, func(part []string) *statement {
+		all = chunkedQueries(xids, func(part []string) *statement {
 			return in(d.statement("SELECT xid FROM global_table WHERE xid IN "), part).add(" ORDER BY xid FOR UPDATE")
 		}, func(*sql.Rows) error { return nil })
 	}
-	return append(all, about(xids, func(part []string) *statement {
+	return append(all, chunkedQueries(xids, func(part []string) *statement {
 		return in(d.statement(d.selectRecords("WHERE g.xid IN ")), part).add(forUpdate)
 	}, into(records))...)
 }
@@ -271,12 +271,12 @@ func (d *dialect) full(xids []string, records map[string]*record) (all []questio
 // readTombstones reads how transactions ended that are not there any more.
 func readTombstones(ctx context.Context, q querier, d *dialect, ids []int64) (map[int64]tombstone, error) {
 	tombstones := make(map[int64]tombstone)
-	err := d.ask(ctx, q, askTombstones(d, ids, tombstones)...)
+	err := d.runQueries(ctx, q, askTombstones(d, ids, tombstones)...)
 	return tombstones, wrap("read the tombstones", err)
 }
 
-func askTombstones(d *dialect, ids []int64, tombstones map[int64]tombstone) []question {
-	return about(ids, func(part []int64) *statement {
+func askTombstones(d *dialect, ids []int64, tombstones map[int64]tombstone) []rowQuery {
+	return chunkedQueries(ids, func(part []int64) *statement {
 		s := in(d.statement("SELECT transaction_id, xid, outcome, expires_at FROM qiao_tombstone WHERE transaction_id IN "), part)
 		// What another program has finished and removed, and nobody has ended yet.
 		s.add(" UNION ALL SELECT transaction_id, xid, outcome, 0 FROM qiao_global WHERE outcome<>0 AND transaction_id IN ")
@@ -296,12 +296,12 @@ func askTombstones(d *dialect, ids []int64, tombstones map[int64]tombstone) []qu
 // readHolders reads who holds rows.
 func readHolders(ctx context.Context, q querier, d *dialect, wanted []storage.RowKey) (map[storage.RowKey]holder, error) {
 	holders := make(map[storage.RowKey]holder)
-	err := d.ask(ctx, q, askHolders(d, wanted, holders)...)
+	err := d.runQueries(ctx, q, askHolders(d, wanted, holders)...)
 	return holders, wrap("read the row locks", err)
 }
 
-func askHolders(d *dialect, wanted []storage.RowKey, holders map[storage.RowKey]holder) []question {
-	return about(wanted, func(part []storage.RowKey) *statement {
+func askHolders(d *dialect, wanted []storage.RowKey, holders map[storage.RowKey]holder) []rowQuery {
+	return chunkedQueries(wanted, func(part []storage.RowKey) *statement {
 		return in(d.statement(fmt.Sprintf(selectLocks, d.use("PRIMARY"))+" WHERE l.row_key IN "), part)
 	}, func(rows *sql.Rows) error {
 		row, h, err := scanLock(rows)

@@ -31,12 +31,12 @@ func (s *Store) Load(ctx context.Context, x string) (storage.State, error) {
 func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 	records := make(map[string]*record)
 	st := s.dialect.statement(s.dialect.selectRecords("WHERE g.xid=")).param(x)
-	if err := query(ctx, again{s}, st, into(records)); err != nil {
+	if err := query(ctx, retryingQuerier{s}, st, into(records)); err != nil {
 		return storage.State{}, s.failed("read transaction "+x, err)
 	}
 	sortBranches(records)
 	if r := records[x]; r != nil {
-		if err := readBareLocks(ctx, again{s}, s.dialect, records); err != nil {
+		if err := readBareLocks(ctx, retryingQuerier{s}, s.dialect, records); err != nil {
 			return storage.State{}, s.failed("read transaction "+x, err)
 		}
 		return r.known(ctx, s)
@@ -45,7 +45,7 @@ func (s *Store) load(ctx context.Context, x string) (storage.State, error) {
 	if err != nil {
 		return storage.State{}, nil
 	}
-	tombstones, err := readTombstones(ctx, again{s}, s.dialect, []int64{id})
+	tombstones, err := readTombstones(ctx, retryingQuerier{s}, s.dialect, []int64{id})
 	if err != nil {
 		return storage.State{}, s.failed("read transaction "+x, err)
 	}
@@ -60,7 +60,7 @@ func (r *record) known(ctx context.Context, s *Store) (storage.State, error) {
 	if r.damage != nil {
 		return storage.State{}, s.damages.Found(r.XID, r.damage)
 	}
-	if r.left == r.seen() {
+	if r.left == r.stockFingerprint() {
 		return r.State, nil
 	}
 	state, err := s.takeOver(ctx, r.XID)
@@ -140,11 +140,11 @@ func (s *Store) CheckLocks(ctx context.Context, x string, rows []storage.RowKey)
 }
 
 func (s *Store) checkLocks(ctx context.Context, x string, rows []storage.RowKey) error {
-	holders, err := readHolders(ctx, again{s}, s.dialect, rows)
+	holders, err := readHolders(ctx, retryingQuerier{s}, s.dialect, rows)
 	if err != nil {
 		return s.failed("check the row locks", err)
 	}
-	classes, err := s.rowKeys.classes(ctx, again{s}, s.dialect, slices.AppendSeq(slices.Clone(rows), maps.Keys(holders)))
+	classes, err := s.rowKeys.classes(ctx, retryingQuerier{s}, s.dialect, slices.AppendSeq(slices.Clone(rows), maps.Keys(holders)))
 	if err != nil {
 		return s.failed("check the row locks", err)
 	}
@@ -179,7 +179,7 @@ func (s *Store) Scan(ctx context.Context, after int64, f func(storage.State) boo
 			return err
 		}
 		var ids []int64
-		err := query(ctx, again{s}, s.dialect.idsAfter(after), func(rows *sql.Rows) error {
+		err := query(ctx, retryingQuerier{s}, s.dialect.idsAfter(after), func(rows *sql.Rows) error {
 			var id int64
 			err := rows.Scan(&id)
 			ids = append(ids, id)
@@ -211,7 +211,7 @@ func (s *Store) scan(ctx context.Context, ids []int64, f func(storage.State) boo
 	records := make(map[string]*record)
 	var order []string
 	add := collect(records)
-	err = query(ctx, again{s}, s.dialect.recordsOf(ids), func(rows *sql.Rows) error {
+	err = query(ctx, retryingQuerier{s}, s.dialect.recordsOf(ids), func(rows *sql.Rows) error {
 		n := len(records)
 		x, err := add(rows)
 		if len(records) > n {
@@ -224,7 +224,7 @@ func (s *Store) scan(ctx context.Context, ids []int64, f func(storage.State) boo
 	}
 	sortBranches(records)
 	slices.SortFunc(order, func(a, b string) int { return cmp.Compare(records[a].Global.ID, records[b].Global.ID) })
-	if err := readBareLocks(ctx, again{s}, s.dialect, records); err != nil {
+	if err := readBareLocks(ctx, retryingQuerier{s}, s.dialect, records); err != nil {
 		return false, s.failed("read transactions", err)
 	}
 	var damaged error
@@ -257,7 +257,7 @@ func (s *Store) ScanLocks(ctx context.Context, f func(storage.RowKey, storage.Lo
 		var page []held
 		st := s.dialect.statement(fmt.Sprintf(selectLocks, "") + " WHERE l.row_key>").param(last)
 		st.add(" ORDER BY l.row_key LIMIT ").param(scanPage)
-		err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
+		err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 			row, h, err := scanLock(rows)
 			page = append(page, held{row, h})
 			return err
@@ -285,7 +285,7 @@ func (s *Store) LastID(ctx context.Context) (int64, error) {
 	last := int64(0)
 	st := s.dialect.statement(`SELECT last_id FROM qiao_ids WHERE worker>=0 UNION ALL SELECT transaction_id FROM global_table
 		UNION ALL SELECT branch_id FROM branch_table`)
-	err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
+	err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 		var id sql.NullInt64
 		err := rows.Scan(&id)
 		last = storage.LaterID(last, id.Int64)
@@ -302,7 +302,7 @@ func (s *Store) Stats() storage.Stats {
 	stats := s.counts.Stats(s.timeout, s.Ready() == nil, func(ctx context.Context) (now storage.Stats, err error) {
 		st := s.dialect.statement(`SELECT (SELECT COUNT(*) FROM global_table), (SELECT COUNT(*) FROM branch_table),
 			(SELECT COUNT(*) FROM lock_table), (SELECT COUNT(*) FROM qiao_tombstone)`)
-		err = query(ctx, again{s}, st, func(rows *sql.Rows) error {
+		err = query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 			return rows.Scan(&now.Globals, &now.Branches, &now.Locks, &now.Tombstones)
 		})
 		return now, err

@@ -25,7 +25,7 @@ const (
 
 // reap mends what other programs leave behind.
 func (s *Store) reap(ctx context.Context) error {
-	for _, mend := range []func(context.Context) error{s.buryRemoved, s.dropCompanions, s.reviveLate, s.dropLocks} {
+	for _, mend := range []func(context.Context) error{s.tombstoneRemoved, s.dropCompanions, s.reviveLate, s.dropLocks} {
 		if err := mend(ctx); err != nil {
 			return err
 		}
@@ -33,12 +33,12 @@ func (s *Store) reap(ctx context.Context) error {
 	return nil
 }
 
-// buryRemoved leaves tombstones of transactions that another program has removed.
-func (s *Store) buryRemoved(ctx context.Context) error {
+// tombstoneRemoved leaves tombstones of transactions that another program has removed.
+func (s *Store) tombstoneRemoved(ctx context.Context) error {
 	var gone []ended
 	st := s.dialect.statement(`SELECT q.transaction_id, q.xid, q.outcome FROM qiao_global q
 		LEFT JOIN global_table g ON g.xid=q.xid WHERE g.xid IS NULL LIMIT `).param(maxReaped)
-	err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
+	err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 		var e ended
 		err := rows.Scan(&e.id, &e.xid, &e.Outcome)
 		e.ExpiresAt = time.Now().Add(buriedFor).UnixMilli()
@@ -75,7 +75,7 @@ func (s *Store) dropCompanions(ctx context.Context) error {
 	var gone []int64
 	st := s.dialect.statement(`SELECT p.branch_id FROM qiao_branch p
 		LEFT JOIN branch_table b ON b.branch_id=p.branch_id WHERE b.branch_id IS NULL LIMIT `).param(maxReaped)
-	err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
+	err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
 		var id int64
 		err := rows.Scan(&id)
 		gone = append(gone, id)
@@ -84,15 +84,15 @@ func (s *Store) dropCompanions(ctx context.Context) error {
 	if err != nil || len(gone) == 0 {
 		return wrap("find removed branches", err)
 	}
-	w := s.newChangeWriter(ctx, again{s})
+	w := s.newChangeWriter(ctx, retryingQuerier{s})
 	w.remove("qiao_branch", "branch_id", gone)
 	w.flush()
 	return wrap("delete the remaining rows of removed branches", w.err)
 }
 
-// late is a branch whose transaction is not there any more: Java looked at the
+// lateRegistration is a branch whose transaction is not there any more: Java looked at the
 // transaction, found it open, and registered the branch after its end.
-type late struct {
+type lateRegistration struct {
 	xid    string
 	id     int64
 	branch int64
@@ -104,14 +104,14 @@ type late struct {
 // reviveLate brings a transaction with a late branch back as it was decided, so that
 // the branch is told to do likewise.
 func (s *Store) reviveLate(ctx context.Context) error {
-	var all []late
+	var all []lateRegistration
 	// Those whose outcome nobody knows stay, and so come last.
 	st := s.dialect.statement(`SELECT b.xid, COALESCE(b.transaction_id,0), b.branch_id, COALESCE(b.branch_type,''), COALESCE(t.outcome,0)
 		FROM branch_table b LEFT JOIN global_table g ON g.xid=b.xid
 		LEFT JOIN qiao_tombstone t ON t.transaction_id=b.transaction_id AND t.xid=b.xid
 		WHERE g.xid IS NULL AND b.gmt_create<` + fmt.Sprintf(s.dialect.ago, lateBranch) + ` ORDER BY COALESCE(t.outcome,0)=0, b.xid, b.branch_id LIMIT `).param(maxReaped)
-	err := query(ctx, again{s}, st, func(rows *sql.Rows) error {
-		var l late
+	err := query(ctx, retryingQuerier{s}, st, func(rows *sql.Rows) error {
+		var l lateRegistration
 		err := rows.Scan(&l.xid, &l.id, &l.branch, &l.typ, &l.outcome)
 		all = append(all, l)
 		return err
@@ -133,7 +133,7 @@ func (s *Store) reviveLate(ctx context.Context) error {
 }
 
 // revive brings the transaction of some late branches back.
-func (s *Store) revive(ctx context.Context, branches []late) error {
+func (s *Store) revive(ctx context.Context, branches []lateRegistration) error {
 	l := &branches[0]
 	status := revivedAs(l.outcome, branches)
 	if status == protocol.StatusUnKnown {
@@ -170,7 +170,7 @@ func (s *Store) revive(ctx context.Context, branches []late) error {
 }
 
 // revivedAs is the status of a transaction that comes back; 0: it does not.
-func revivedAs(outcome protocol.GlobalStatus, branches []late) protocol.GlobalStatus {
+func revivedAs(outcome protocol.GlobalStatus, branches []lateRegistration) protocol.GlobalStatus {
 	switch outcome {
 	case protocol.StatusRollbacked:
 		return protocol.StatusRollbackRetrying
@@ -194,7 +194,7 @@ func (s *Store) dropLocks(ctx context.Context) error {
 	st := s.dialect.statement(`SELECT l.row_key FROM lock_table l LEFT JOIN global_table g ON g.xid=l.xid
 		LEFT JOIN branch_table b ON b.branch_id=l.branch_id
 		WHERE g.xid IS NULL AND b.branch_id IS NULL AND l.gmt_create<` + fmt.Sprintf(s.dialect.ago, lostLock) + ` LIMIT `).param(maxReaped)
-	err := query(ctx, again{s}, st, func(r *sql.Rows) error {
+	err := query(ctx, retryingQuerier{s}, st, func(r *sql.Rows) error {
 		var row string
 		err := r.Scan(&row)
 		rows = append(rows, row)
@@ -205,7 +205,7 @@ func (s *Store) dropLocks(ctx context.Context) error {
 	}
 	st = in(s.dialect.statement("DELETE FROM lock_table WHERE row_key IN "), rows)
 	_, err = st.add(` AND NOT EXISTS (SELECT 1 FROM global_table g WHERE g.xid=lock_table.xid)
-		AND NOT EXISTS (SELECT 1 FROM branch_table b WHERE b.branch_id=lock_table.branch_id)`).exec(ctx, again{s})
+		AND NOT EXISTS (SELECT 1 FROM branch_table b WHERE b.branch_id=lock_table.branch_id)`).exec(ctx, retryingQuerier{s})
 	return wrap("delete row locks without a transaction", err)
 }
 

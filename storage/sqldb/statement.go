@@ -46,8 +46,8 @@ func (s *statement) string(text string) *statement {
 	return s
 }
 
-// truth adds a truth.
-func (s *statement) truth(is bool) *statement {
+// boolean adds a boolean.
+func (s *statement) boolean(is bool) *statement {
 	if is {
 		return s.add("TRUE")
 	}
@@ -62,13 +62,13 @@ func (s *statement) param(arg any) *statement {
 	case v.CanInt():
 		return s.number(v.Int())
 	case v.Kind() == reflect.Bool:
-		return s.truth(v.Bool())
+		return s.boolean(v.Bool())
 	}
 	panic(fmt.Sprintf("a statement takes no %T", arg))
 }
 
-// moment adds a timestamp, from microseconds since 1970.
-func (s *statement) moment(micros int64) *statement {
+// timestamp adds a timestamp, from microseconds since 1970.
+func (s *statement) timestamp(micros int64) *statement {
 	s.add(s.d.moment[0]).number(micros / 1_000_000).add(".")
 	var digits [8]byte
 	s.text.Write(strconv.AppendInt(digits[:0], 1_000_000+micros%1_000_000, 10)[1:])

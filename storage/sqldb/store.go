@@ -74,16 +74,16 @@ type Store struct {
 	node   *node
 
 	queue   *shared.Queue[request]
-	memory  *memory
-	held    heldUps
+	cache   *recordCache
+	blocked lockTimeouts
 	damages *shared.Damages
 	writing sync.WaitGroup
 	holding sync.WaitGroup
 	counts  shared.Counts
 	tries   atomic.Uint64 // SQL transactions, those that were undone as well
 	purged  atomic.Int64
-	reached atomic.Pointer[dueOne] // where lookFurther has ended
-	doubted atomic.Int64           // the mark of the latest commit if nobody has acknowledged that, or 0: see confirmed
+	reached atomic.Pointer[dueTransaction] // where listLaterDue has ended
+	doubted atomic.Int64                   // the mark of the latest commit if nobody has acknowledged that, or 0: see confirmed
 
 	ending  <-chan struct{} // closed by end when nothing is to be waited for any more
 	end     context.CancelFunc
@@ -123,8 +123,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 	db.SetMaxOpenConns(cfg.Connections + 1)
 	db.SetMaxIdleConns(cfg.Connections + 1)
 	db.SetConnMaxIdleTime(idleConnection)
-	s := &Store{dialect: d, db: db, timeout: cfg.Timeout, logger: cfg.Logger, connections: cfg.Connections + 1, queue: shared.NewQueue(limits), held: newHeldUps(), damages: shared.NewDamages(cfg.Logger)}
-	s.memory = &memory{records: make(map[string]*record), foreign: func() bool { return s.node.java.present() }}
+	s := &Store{dialect: d, db: db, timeout: cfg.Timeout, logger: cfg.Logger, connections: cfg.Connections + 1, queue: shared.NewQueue(limits), blocked: newLockTimeouts(), damages: shared.NewDamages(cfg.Logger)}
+	s.cache = &recordCache{records: make(map[string]*record), foreign: func() bool { return s.node.java.present() }}
 	if err := s.prepare(ctx, cfg); err != nil {
 		return nil, errors.Join(d.explain(err), db.Close())
 	}
@@ -149,15 +149,15 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 	if s.ascii, err = evidenceIsASCII(ctx, s.db, s.dialect, cfg.CreateTables); err != nil {
 		return err
 	}
-	if err := s.learn(ctx); err != nil {
+	if err := s.probe(ctx); err != nil {
 		return err
 	}
 	s.node, err = s.join(ctx, cfg)
 	return err
 }
 
-// learn asks the database what it cannot be told.
-func (s *Store) learn(ctx context.Context) (err error) {
+// probe asks the database what it cannot be told.
+func (s *Store) probe(ctx context.Context) (err error) {
 	var galera bool
 	if s.dialect.galera != "" { // an error says that the database has no such clusters
 		_ = query(ctx, s.db, s.dialect.statement(s.dialect.galera), func(rows *sql.Rows) error { return rows.Scan(&galera) })
@@ -220,8 +220,8 @@ func (s *Store) exec(ctx context.Context, st *statement) (int64, error) {
 	return result.RowsAffected()
 }
 
-// forgetConnections closes those that nobody uses.
-func (s *Store) forgetConnections() {
+// closeIdleConnections closes those that nobody uses.
+func (s *Store) closeIdleConnections() {
 	s.db.SetMaxIdleConns(0)
 	s.db.SetMaxIdleConns(s.connections)
 }
@@ -231,7 +231,7 @@ func (s *Store) open(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
-	return cmp.Or(ctx.Err(), s.node.away())
+	return cmp.Or(ctx.Err(), s.node.checkReachable())
 }
 
 // Apply implements storage.Store.
@@ -244,7 +244,7 @@ func (s *Store) Submit(b *storage.Batch, done func(error)) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
 	}
-	if err := errors.Join(s.node.fit(), s.widths.check(b), s.fitsPacket(b)); err != nil {
+	if err := errors.Join(s.node.checkWritable(), s.widths.check(b), s.fitsPacket(b)); err != nil {
 		return err
 	}
 	return s.queue.Put(request{batch: b, done: done, since: time.Now()})
@@ -279,7 +279,7 @@ func (s *Store) WorkerID() int { return s.node.WorkerID() }
 func (s *Store) Nodes() []storage.Node { return s.node.Nodes() }
 
 // Ready answers why the store takes nothing now, or nil.
-func (s *Store) Ready() error { return cmp.Or(s.node.fit(), s.node.Trouble()) }
+func (s *Store) Ready() error { return cmp.Or(s.node.checkWritable(), s.node.Trouble()) }
 
 // Failed is closed when this node must not go on: see ErrLeaseLost.
 func (s *Store) Failed() <-chan struct{} { return s.node.Failed() }

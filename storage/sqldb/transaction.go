@@ -24,7 +24,7 @@ func (s *Store) transact(ctx context.Context) (*transaction, error) {
 	return &transaction{conn: conn, d: s.dialect}, nil
 }
 
-// begin returns the text that begins with what it takes to begin.
+// begin prefixes text with what starts the transaction, if that is still needed.
 func (t *transaction) begin(ctx context.Context, text string) (string, error) {
 	if t.begun {
 		return text, nil

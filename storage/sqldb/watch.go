@@ -29,19 +29,19 @@ func (n *node) watch(life context.Context, every time.Duration) {
 			return
 		}
 		ctx, cancel := context.WithTimeout(life, n.s.timeout)
-		_, err := n.java.look(ctx, false)
+		_, err := n.java.detect(ctx, false)
 		if err == nil {
 			err = n.java.keep(ctx)
 		}
 		if err == nil {
-			err = n.s.lookAgain(ctx)
+			err = n.s.recheckDamaged(ctx)
 		}
 		rest := reapEvery
 		if n.java.present() {
 			rest = reapBesideJava
 		}
 		if err == nil && time.Since(reaped) >= rest {
-			if err = n.clear(ctx); err == nil {
+			if err = n.cleanUp(ctx); err == nil {
 				reaped = time.Now()
 			}
 		}
@@ -56,9 +56,9 @@ func (n *node) watch(life context.Context, every time.Duration) {
 	}
 }
 
-// clear looks for what no coordinator may leave: a worker id that two have, and rows
+// cleanUp looks for what no coordinator may leave: a worker id that two have, and rows
 // that belong to nothing. One node does the latter for all.
-func (n *node) clear(ctx context.Context) error {
+func (n *node) cleanUp(ctx context.Context) error {
 	if err := n.avoidClash(ctx); err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (n *node) avoidClash(ctx context.Context) error {
 	st.add(" UNION ALL SELECT MAX(b.branch_id) FROM branch_table b LEFT JOIN qiao_branch p ON p.branch_id=b.branch_id WHERE p.branch_id IS NULL AND b.branch_id BETWEEN ")
 	st.param(from).add(" AND ").param(to)
 	var clash sql.NullInt64
-	err := query(ctx, again{n.s}, st, func(rows *sql.Rows) error {
+	err := query(ctx, retryingQuerier{n.s}, st, func(rows *sql.Rows) error {
 		var id sql.NullInt64
 		err := rows.Scan(&id)
 		if id.Valid {
@@ -93,7 +93,7 @@ func (n *node) avoidClash(ctx context.Context) error {
 	if err != nil || !clash.Valid {
 		return err
 	}
-	_, worker, err := n.change(ctx)
+	_, worker, err := n.changeWorkerID(ctx)
 	if err != nil {
 		return fmt.Errorf("another coordinator has worker id %d, as id %d shows, and there is no other: %w", old, clash.Int64, err)
 	}

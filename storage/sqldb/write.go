@@ -131,7 +131,7 @@ func (w *changeWriter) globals(begun, moved []*record) {
 		s.add("(").string(r.XID).add(",").number(g.ID).add(",").number(int64(g.Status)).
 			add(",").string(g.ApplicationID).add(",").string(g.Group).add(",").string(w.name(g.Name)).
 			add(",").number(int64(g.TimeoutMillis)).add(",").number(g.BeganAt).
-			add(",").moment(w.now).add(",").moment(w.now).add(")")
+			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
 	insert(w, globalColumns, begun, "", global)
 	moved = w.statuses(moved)
@@ -162,7 +162,7 @@ func (w *changeWriter) statuses(moved []*record) (others []*record) {
 		}
 	}
 	for _, status := range slices.Sorted(maps.Keys(alike)) {
-		text := w.d.statement("UPDATE global_table" + w.d.use("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").moment(w.now)
+		text := w.d.statement("UPDATE global_table" + w.d.use("PRIMARY") + " SET status=").number(int64(status)).add(",gmt_modified=").timestamp(w.now)
 		where(w, text.text.String()+" WHERE xid IN ", alike[status])
 	}
 	return others
@@ -173,11 +173,11 @@ func (w *changeWriter) companions(all []*record) {
 	insert(w, "qiao_global (transaction_id,xid,revision,due_at,attempts,evidence,seen,decided,outcome,freed)", all,
 		w.d.upsert("transaction_id", []string{"revision", "due_at", "attempts", "evidence", "seen", "decided", "outcome", "freed"}),
 		func(s *statement, r *record) {
-			r.left = r.seen()
+			r.left = r.stockFingerprint()
 			s.add("(").number(r.Global.ID).add(",").string(r.XID).add(",").number(int64(r.Revision)).
 				add(",").number(r.Global.DueAt).add(",").number(int64(r.Global.Attempts)).
 				add(",").string(w.evidence(r.Global.Evidence)).add(",").number(r.left).
-				add(",").number(int64(r.decided)).add(",").number(int64(r.outcome)).add(",").truth(r.freed).add(")")
+				add(",").number(int64(r.decided)).add(",").number(int64(r.outcome)).add(",").boolean(r.freed).add(")")
 		})
 }
 
@@ -197,11 +197,11 @@ func (w *changeWriter) branches(c *change) {
 		s.add("(").number(b.ID).add(",").string(b.xid).add(",").number(b.id).add(",").string(b.ResourceID).
 			add(",").string(b.Type.String()).add(",").number(int64(b.Status)).
 			add(",").string(b.ClientID).add(",").string(b.ApplicationData).
-			add(",").moment(b.created).add(",").moment(w.now).add(")")
+			add(",").timestamp(b.created).add(",").timestamp(w.now).add(")")
 	}
 	companion := func(s *statement, b branchRow) {
 		s.add("(").number(b.ID).add(",").string(b.xid).add(",").number(b.created).add(",").number(b.RegisteredAt).
-			add(",").truth(b.Locked).add(",").string(b.LockKey).add(",").string(b.RequestKey).add(")")
+			add(",").boolean(b.Locked).add(",").string(b.LockKey).add(",").string(b.RequestKey).add(")")
 	}
 	const companions = "qiao_branch (branch_id,xid,created,registered_at,locked,lock_key,request_key)"
 	insert(w, branchColumns, c.added, "", branch)
@@ -235,20 +235,20 @@ func (w *changeWriter) locks(c *change) {
 		}
 		s.add("(").string(string(l.row)).add(",").string(l.xid).add(",").number(l.id).add(",").number(l.branch).
 			add(",").string(resource).add(",").string(table).add(",").string(pk).add(",").number(rolls).
-			add(",").moment(w.now).add(",").moment(w.now).add(")")
+			add(",").timestamp(w.now).add(",").timestamp(w.now).add(")")
 	}
-	w.alone(w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.frees)
+	w.separately(w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.frees)
 	// By their owner: a Java coordinator may have let go of a row that this program
 	// believes to be locked, and another transaction may have it now.
 	where(w, w.d.deletes("lock_table", w.indexes.xid)+"xid IN ", c.unlocked)
 	where(w, w.d.deletes("lock_table", w.indexes.branch)+"branch_id IN ", c.unlockedBranches)
 	insert(w, lockColumns, c.taken, "", lock)
 	where(w, "UPDATE lock_table"+w.d.use(w.indexes.xid)+" SET status=1 WHERE xid IN ", c.turned)
-	w.alone("UPDATE lock_table"+w.d.use(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.marks)
+	w.separately("UPDATE lock_table"+w.d.use(w.indexes.branch)+" SET status=1 WHERE branch_id IN ", c.marks)
 }
 
-// alone has each part of the keys in a script of its own.
-func (w *changeWriter) alone(text string, parts [][]int64) {
+// separately has each part of the keys in a script of its own.
+func (w *changeWriter) separately(text string, parts [][]int64) {
 	for _, part := range parts {
 		w.flush()
 		where(w, text, part)

@@ -52,7 +52,7 @@ type writer struct {
 
 // write carries out what was queued together.
 func (w *writer) write(requests []request) {
-	if requests = w.s.worthTrying(requests); len(requests) > 0 {
+	if requests = w.s.rejectStale(requests); len(requests) > 0 {
 		began := time.Now()
 		w.writeAll(requests)
 		w.s.queue.Gather(len(requests), time.Since(began)/gatherShare)
@@ -70,9 +70,9 @@ func (w *writer) writeBefore(requests []request, others bool) {
 		batches[i] = r.batch
 	}
 	results, err := w.commit(batches, others)
-	if len(requests) > 1 && (errors.Is(err, errRefused) || errors.Is(err, errHeldUp) || errors.Is(err, storage.ErrFull)) {
+	if len(requests) > 1 && (errors.Is(err, errRefused) || errors.Is(err, errLockTimeout) || errors.Is(err, storage.ErrFull)) {
 		for i := range requests {
-			if one := w.s.worthTrying(requests[i : i+1]); len(one) > 0 {
+			if one := w.s.rejectStale(requests[i : i+1]); len(one) > 0 {
 				w.writeBefore(one, true)
 			}
 		}
@@ -104,9 +104,9 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 			s.count(g, wrote)
 			return g.results, nil
 		}
-		s.memory.forget(g)
-		again, err := s.judge(err, attempt)
-		if !again || time.Since(started) > s.timeout || errors.Is(err, errHeldUp) && s.giveUp(batches, others) {
+		s.cache.invalidate(g)
+		again, err := s.classifyFailure(err, attempt)
+		if !again || time.Since(started) > s.timeout || errors.Is(err, errLockTimeout) && s.stopAfterLockTimeout(batches, others) {
 			return nil, err
 		}
 		select {
@@ -117,18 +117,18 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 	}
 }
 
-// judge says whether a group that failed, and of which nothing was written, is
-// tried again, and else what its callers are told.
-func (s *Store) judge(err error, attempt int) (again bool, told error) {
+// classifyFailure reports whether to retry a group that failed without writing anything, and returns the error for its
+// callers otherwise.
+func (s *Store) classifyFailure(err error, attempt int) (again bool, told error) {
 	if errors.Is(err, storage.ErrUnknown) {
 		return false, err
 	}
 	switch s.dialect.failure(err) {
 	case raced:
-	case heldUp:
-		return true, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errHeldUp, err)
+	case lockTimedOut:
+		return true, fmt.Errorf("%w: %w: %w", storage.ErrUnavailable, errLockTimeout, err)
 	case elsewhere: // after a fail-over: the next connections find the new primary
-		s.forgetConnections()
+		s.closeIdleConnections()
 		return false, fmt.Errorf("%w: this database server is read-only: %w", storage.ErrUnavailable, err)
 	case full:
 		return false, fmt.Errorf("%w: %w", storage.ErrFull, err)
@@ -141,7 +141,7 @@ func (s *Store) judge(err error, attempt int) (again bool, told error) {
 			// The connection may be the only thing that was lost.
 			again = attempt < lostAttempts && !errors.Is(err, context.DeadlineExceeded)
 			if again {
-				s.findConnection(context.Background())
+				s.discardBrokenConnections(context.Background())
 			}
 			return again, fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
 		}
@@ -167,7 +167,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
-	if !g.doubts && !s.memory.foreign() { // a Java coordinator may have released any lock
+	if !g.doubts && !s.cache.foreign() { // a Java coordinator may have released any lock
 		g.skipUntouched()
 	}
 	if err := g.classify(ctx, tx, s.dialect, s.rowKeys); err != nil {
@@ -178,7 +178,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	}
 	c := g.change()
 	w.markCommit(c)
-	if allowed := c.allowed(s.timeout); allowed > s.timeout {
+	if allowed := c.timeLimit(s.timeout); allowed > s.timeout {
 		ctx, cancel = context.WithTimeout(context.Background(), allowed)
 		defer cancel()
 	}
@@ -192,7 +192,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	} else {
 		s.doubted.Store(w.mark)
 		tx.close() // or settle would wait for its locks
-		committed, err := w.settle()
+		committed, err := w.resolveCommit()
 		switch {
 		case err != nil:
 			return false, fmt.Errorf("%w: %w; %w", storage.ErrUnknown, unanswered, err)
@@ -200,7 +200,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 			return false, fmt.Errorf("commit: %w", unanswered)
 		}
 	}
-	s.memory.learn(g)
+	s.cache.put(g)
 	if purged {
 		s.purged.Store(g.clock)
 	}

@@ -39,7 +39,7 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 		c.refuse(f, "431", codeResourceExhausted, fmt.Sprintf("header fields of more than %d bytes", maxHeaders))
 		return c.err
 	}
-	if status, why, text := judge(f); status != "" {
+	if status, why, text := validateCall(f); status != "" {
 		c.refuse(f, status, why, text)
 		return c.err
 	}
@@ -47,10 +47,10 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	return c.err
 }
 
-// judge tells why a call is not served: the status of HTTP, "" when it is served,
+// validateCall tells why a call is not served: the status of HTTP, "" when it is served,
 // and that of gRPC. A call without a method but with a status is of Java's
 // client.
-func judge(f *http2.MetaHeadersFrame) (status string, why code, text string) {
+func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
 	path, java := f.PseudoValue("path"), f.PseudoValue("status") != ""
 	var kind, encoding string
 	for _, h := range f.RegularFields() {

@@ -107,7 +107,7 @@ var (
 // client has gone, nil after Close or when no channel was open for too long. All
 // channels have ended then.
 func (c *Carrier) Serve() error {
-	err := c.greet()
+	err := c.handshake()
 	c.serving.Go(c.write) // not before, as it also reads when the connection is to end, and would take the client's preface
 	if err == nil {
 		err = c.read()
@@ -140,12 +140,12 @@ func (c *Carrier) Serve() error {
 func (c *Carrier) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.leave(http2.ErrCodeNo, "the coordinator is shutting down")
+	c.goAway(http2.ErrCodeNo, "the coordinator is shutting down")
 }
 
-// leave sends GOAWAY, after which the writer ends the connection. The caller
+// goAway sends GOAWAY, after which the writer ends the connection. The caller
 // holds mu.
-func (c *Carrier) leave(why http2.ErrCode, text string) {
+func (c *Carrier) goAway(why http2.ErrCode, text string) {
 	if c.leaving || c.err != nil {
 		return
 	}
@@ -232,14 +232,14 @@ func (c *Carrier) read() error {
 		case err != nil:
 			return err
 		}
-		if err := c.act(f); err != nil {
+		if err := c.handleFrame(f); err != nil {
 			return err
 		}
 	}
 }
 
-// greet reads the preface and sends the settings.
-func (c *Carrier) greet() error {
+// handshake reads the preface and sends the settings.
+func (c *Carrier) handshake() error {
 	c.mu.Lock()
 	c.watchIdle()
 	c.mu.Unlock()
@@ -274,21 +274,21 @@ func (c *Carrier) ended(err error) error {
 	case c.leaving:
 		return errLeft
 	case errors.As(err, &ofConn):
-		c.leave(http2.ErrCode(ofConn), err.Error())
+		c.goAway(http2.ErrCode(ofConn), err.Error())
 		return fmt.Errorf("HTTP/2: %w", err)
 	case errors.Is(err, http2.ErrFrameTooLarge):
-		c.leave(http2.ErrCodeFrameSize, err.Error())
+		c.goAway(http2.ErrCodeFrameSize, err.Error())
 		return fmt.Errorf("HTTP/2: %w", err)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		c.leave(http2.ErrCodeNo, errIdle.Error())
+		c.goAway(http2.ErrCodeNo, errIdle.Error())
 		return fmt.Errorf("%w: %v", errIdle, c.o.Idle)
 	}
 	return err
 }
 
-// act does what a frame of the client asks for. Its error is final for the
+// handleFrame does what a frame of the client asks for. Its error is final for the
 // connection.
-func (c *Carrier) act(f http2.Frame) error {
+func (c *Carrier) handleFrame(f http2.Frame) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch f := f.(type) {
@@ -299,7 +299,7 @@ func (c *Carrier) act(f http2.Frame) error {
 	case *http2.SettingsFrame:
 		return c.settings(f)
 	case *http2.WindowUpdateFrame:
-		return c.widen(f)
+		return c.updateWindow(f)
 	case *http2.PingFrame:
 		if !f.IsAck() {
 			c.putControl(func() error { return c.framer.WritePing(true, f.Data) })
@@ -348,8 +348,8 @@ func (c *Carrier) settings(f *http2.SettingsFrame) error {
 // maxWindow is the widest that HTTP/2 allows.
 const maxWindow = 1<<31 - 1
 
-// widen notes that the client can take more.
-func (c *Carrier) widen(f *http2.WindowUpdateFrame) error {
+// updateWindow enlarges a flow-control window.
+func (c *Carrier) updateWindow(f *http2.WindowUpdateFrame) error {
 	if f.StreamID == 0 {
 		c.window += int64(f.Increment)
 		if c.window > maxWindow {

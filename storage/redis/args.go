@@ -5,18 +5,18 @@ import (
 	"strconv"
 )
 
-// words are the arguments of apply.lua, packed into one: an array of strings in
+// packedArgs are the arguments of apply.lua, packed into one: an array of strings in
 // MessagePack. One word of a command costs Redis several times what one of these costs.
-type words struct {
+type packedArgs struct {
 	buf []byte
 	n   uint32
 }
 
 // newWords leaves room for the head of the array.
-func newWords() words { return words{buf: make([]byte, 5, 1500)} }
+func newWords() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
 // add adds the word that the parts make together.
-func (w *words) add(parts ...string) {
+func (w *packedArgs) add(parts ...string) {
 	size := 0
 	for _, part := range parts {
 		size += len(part)
@@ -38,10 +38,10 @@ func (w *words) add(parts ...string) {
 }
 
 // number adds a small number as a word.
-func (w *words) number(n int) { w.add(strconv.Itoa(n)) }
+func (w *packedArgs) number(n int) { w.add(strconv.Itoa(n)) }
 
 // packed is the whole array.
-func (w *words) packed() []byte {
+func (w *packedArgs) packed() []byte {
 	w.buf[0] = 0xdd
 	binary.BigEndian.PutUint32(w.buf[1:], w.n)
 	return w.buf

@@ -34,9 +34,9 @@ const (
 		"been committed; the import left it to an operator, as requested; check with the application, and finish the transaction by hand"
 )
 
-// settle decides what the open transactions are. lastWrite is when the files were
+// resolveOpen decides what the open transactions are. lastWrite is when the files were
 // last written to, in milliseconds since 1970.
-func (p *replay) settle(lastWrite int64, parkDoubtful bool, report *Report) {
+func (p *replay) resolveOpen(lastWrite int64, parkDoubtful bool, report *Report) {
 	for x, s := range p.live {
 		if s.global.status != protocol.StatusBegin {
 			continue

@@ -37,11 +37,11 @@ func (w *writer) markCommit(c *change) {
 // errMarkedByAnother: the mark says nothing of what this node has written.
 var errMarkedByAnother = errors.New("another node has got this one's worker id meanwhile")
 
-// settle finds out whether the SQL transaction with the latest mark was committed,
+// resolveCommit finds out whether the SQL transaction with the latest mark was committed,
 // after its commit was not answered. The row of the mark is locked until the
 // database has finished that SQL transaction, so what is read does not change. If this node was cut off for longer
 // than its lease, another one may have its worker id, and have written another number there.
-func (w *writer) settle() (committed bool, err error) {
+func (w *writer) resolveCommit() (committed bool, err error) {
 	deadline := time.Now().Add(w.s.timeout)
 	for attempt := 0; ; attempt++ {
 		if committed, err = w.lookForMark(deadline); err == nil || errors.Is(err, errMarkedByAnother) || time.Now().After(deadline) {
@@ -107,7 +107,7 @@ func (s *Store) confirmed(ctx context.Context, read func() error) error {
 		if mark == 0 {
 			return nil
 		}
-		_, err := repeat(ctx, s, func() (there bool, err error) {
+		_, err := withRetry(ctx, s, func() (there bool, err error) {
 			_, there, err = s.readMark(ctx, mark)
 			return there, err
 		})

@@ -17,22 +17,22 @@ const (
 	rest = 200 * time.Millisecond
 )
 
-// patient is a store that is asked again while it does not answer. Progress tells what is waited for.
-type patient struct {
+// retryingStore retries operations while a store is unavailable. Progress tells what is waited for.
+type retryingStore struct {
 	storage.Movable
 	name     string // "source" or "destination"
 	patience time.Duration
 	progress *Progress
 }
 
-// again repeats what may be repeated, for as long as the patience lasts, while the store is unavailable.
-func (p *patient) again(ctx context.Context, try func() error) error {
+// retry repeats an idempotent operation while the store is unavailable, up to a time limit.
+func (p *retryingStore) retry(ctx context.Context, try func() error) error {
 	return p.list(ctx, func(func(int)) error { return try() })
 }
 
-// list is again for a list, which may take longer than the patience lasts: try calls heard after each entry, with its number. One
+// list is retry for a list, which may take longer than the time limit: try calls heard after each entry, with its number. One
 // that begins anew and always breaks off at the same place gets nowhere.
-func (p *patient) list(ctx context.Context, try func(heard func(n int)) error) error {
+func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) error) error {
 	last, furthest := time.Now(), 0
 	heard := func(n int) {
 		if n > furthest {
@@ -41,7 +41,7 @@ func (p *patient) list(ctx context.Context, try func(heard func(n int)) error) e
 	}
 	for waits := false; ; waits = true {
 		err := try(heard)
-		passes := mayPass(err)
+		passes := isTransient(err)
 		if waits && !passes {
 			p.progress.wait(p.name, "")
 		}
@@ -60,8 +60,8 @@ func (p *patient) list(ctx context.Context, try func(heard func(n int)) error) e
 	}
 }
 
-// mayPass tells whether an error may be gone when the store is asked again.
-func mayPass(err error) bool {
+// isTransient tells whether an error may be gone when the store is asked again.
+func isTransient(err error) bool {
 	is := func(cause error) bool { return errors.Is(err, cause) }
 	return slices.ContainsFunc([]error{storage.ErrUnavailable, storage.ErrUnknown, context.DeadlineExceeded}, is) &&
 		!slices.ContainsFunc([]error{storage.ErrDamaged, storage.ErrLasting}, is)
@@ -69,9 +69,9 @@ func mayPass(err error) bool {
 
 // Apply implements storage.Store for Batches that write something whole. One whose outcome was unknown may be there when it comes
 // again: the comparison tells whether that is what was written.
-func (p *patient) Apply(ctx context.Context, b *storage.Batch) error {
+func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	unknown := false
-	return p.again(ctx, func() error {
+	return p.retry(ctx, func() error {
 		err := p.Movable.Apply(ctx, b)
 		if unknown && errors.Is(err, storage.ErrMoved) {
 			return nil
@@ -82,7 +82,7 @@ func (p *patient) Apply(ctx context.Context, b *storage.Batch) error {
 }
 
 // Scan implements storage.Store. It goes on after the last transaction that it came to.
-func (p *patient) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
+func (p *retryingStore) Scan(ctx context.Context, after int64, f func(storage.State) bool) error {
 	n := 0
 	return p.list(ctx, func(heard func(int)) error {
 		return p.Movable.Scan(ctx, after, func(s storage.State) bool {
@@ -95,35 +95,35 @@ func (p *patient) Scan(ctx context.Context, after int64, f func(storage.State) b
 }
 
 // CheckLocks implements storage.Store.
-func (p *patient) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
-	return p.again(ctx, func() error { return p.Movable.CheckLocks(ctx, xid, rows) })
+func (p *retryingStore) CheckLocks(ctx context.Context, xid string, rows []storage.RowKey) error {
+	return p.retry(ctx, func() error { return p.Movable.CheckLocks(ctx, xid, rows) })
 }
 
 // LastID implements storage.Store.
-func (p *patient) LastID(ctx context.Context) (last int64, err error) {
-	err = p.again(ctx, func() error { last, err = p.Movable.LastID(ctx); return err })
+func (p *retryingStore) LastID(ctx context.Context) (last int64, err error) {
+	err = p.retry(ctx, func() error { last, err = p.Movable.LastID(ctx); return err })
 	return last, err
 }
 
 // PutNote implements storage.Movable.
-func (p *patient) PutNote(ctx context.Context, n storage.Note) error {
-	return p.again(ctx, func() error { return p.Movable.PutNote(ctx, n) })
+func (p *retryingStore) PutNote(ctx context.Context, n storage.Note) error {
+	return p.retry(ctx, func() error { return p.Movable.PutNote(ctx, n) })
 }
 
 // Notes implements storage.Movable.
-func (p *patient) Notes(ctx context.Context, kind string) (notes []storage.Note, err error) {
-	err = p.again(ctx, func() error { notes, err = p.Movable.Notes(ctx, kind); return err })
+func (p *retryingStore) Notes(ctx context.Context, kind string) (notes []storage.Note, err error) {
+	err = p.retry(ctx, func() error { notes, err = p.Movable.Notes(ctx, kind); return err })
 	return notes, err
 }
 
 // Others implements storage.Movable.
-func (p *patient) Others(ctx context.Context) (nodes []storage.Node, err error) {
-	err = p.again(ctx, func() error { nodes, err = p.Movable.Others(ctx); return err })
+func (p *retryingStore) Others(ctx context.Context) (nodes []storage.Node, err error) {
+	err = p.retry(ctx, func() error { nodes, err = p.Movable.Others(ctx); return err })
 	return nodes, err
 }
 
 // scanLocks is ScanLocks, which calls begin, unless that is nil, and starts anew when the store was unavailable.
-func (p *patient) scanLocks(ctx context.Context, begin func(), f func(storage.RowKey, storage.Lock) bool) error {
+func (p *retryingStore) scanLocks(ctx context.Context, begin func(), f func(storage.RowKey, storage.Lock) bool) error {
 	return p.list(ctx, func(heard func(int)) error {
 		if begin != nil {
 			begin()
@@ -138,7 +138,7 @@ func (p *patient) scanLocks(ctx context.Context, begin func(), f func(storage.Ro
 }
 
 // outcomes is Outcomes in the same way.
-func (p *patient) outcomes(ctx context.Context, begin func(), f func(storage.Outcome) bool) error {
+func (p *retryingStore) outcomes(ctx context.Context, begin func(), f func(storage.Outcome) bool) error {
 	return p.list(ctx, func(heard func(int)) error {
 		if begin != nil {
 			begin()

@@ -31,8 +31,8 @@ func withCredentials(h *http.Request) *http.Request {
 	return h.WithContext(context.WithValue(h.Context(), credentialsKey{}, c))
 }
 
-// passOn adds the credentials to a request to another node.
-func passOn(r *http.Request) {
+// forwardCredentials adds the credentials to a request to another node.
+func forwardCredentials(r *http.Request) {
 	c, _ := r.Context().Value(credentialsKey{}).(credentials)
 	if c.authorization != "" {
 		r.Header.Set("Authorization", c.authorization)
@@ -50,7 +50,7 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 	}
 	protected, err := s.cfg.Accounts.Protected(h.Context())
 	if err == nil && protected {
-		_, err = s.admit(h, needs)
+		_, err = s.authorize(h, needs)
 	}
 	if err != nil {
 		s.fail(w, err)
@@ -58,9 +58,9 @@ func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator
 	return err == nil
 }
 
-// admit is the one place that decides who may do what; the error tells why not. Where people
+// authorize is the one place that decides who may do what; the error tells why not. Where people
 // have to log in, each role may do what needs it; else see allow.
-func (s *Server) admit(h *http.Request, needs operator.Role) (accounts.Person, error) {
+func (s *Server) authorize(h *http.Request, needs operator.Role) (accounts.Person, error) {
 	if s.cfg.Accounts == nil {
 		return accounts.Person{}, allow(h, needs)
 	}
@@ -71,7 +71,7 @@ func (s *Server) admit(h *http.Request, needs operator.Role) (accounts.Person, e
 	if !protected && needs != anyone {
 		return accounts.Person{}, allow(h, needs)
 	}
-	who, err := s.identify(h)
+	who, err := s.authenticate(h)
 	switch {
 	case needs == anyone:
 		return who, sameSite(h)
@@ -101,8 +101,8 @@ func bearer(h *http.Request) string {
 	return strings.TrimSpace(secret)
 }
 
-// identify tells who makes a request.
-func (s *Server) identify(h *http.Request) (who accounts.Person, err error) {
+// authenticate tells who makes a request.
+func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) {
 	if secret := bearer(h); secret != "" {
 		return s.cfg.Accounts.Token(h.Context(), secret)
 	}
@@ -130,7 +130,7 @@ func (s *Server) sessionCookie(h *http.Request, secret string) string {
 	return c.String()
 }
 
-func (s *Server) self(ctx context.Context, q *question) (any, error) {
+func (s *Server) self(ctx context.Context, q *request) (any, error) {
 	if s.cfg.Accounts == nil {
 		return operator.Self{}, nil
 	}
@@ -143,7 +143,7 @@ func (s *Server) self(ctx context.Context, q *question) (any, error) {
 	}, nil
 }
 
-func (s *Server) login(ctx context.Context, q *question) (any, error) {
+func (s *Server) login(ctx context.Context, q *request) (any, error) {
 	secret, err := s.cfg.Accounts.Login(ctx, *q.body.(*operator.Login), q.from)
 	if err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (s *Server) login(ctx context.Context, q *question) (any, error) {
 	return s.self(ctx, q)
 }
 
-func (s *Server) logout(ctx context.Context, q *question) (any, error) {
+func (s *Server) logout(ctx context.Context, q *request) (any, error) {
 	if secret := bearer(q.request); secret != "" {
 		return done(s.cfg.Accounts.EndToken(ctx, secret, q.from))
 	}
@@ -169,7 +169,7 @@ func (s *Server) logout(ctx context.Context, q *question) (any, error) {
 }
 
 // by is who asks, for the audit record.
-func (q *question) by() accounts.By { return accounts.By{Name: q.who.Name, From: q.from} }
+func (q *request) by() accounts.By { return accounts.By{Name: q.who.Name, From: q.from} }
 
 func done(err error) (any, error) {
 	if err != nil {
@@ -178,18 +178,18 @@ func done(err error) (any, error) {
 	return operator.Done{Done: true}, nil
 }
 
-func (s *Server) setPassword(ctx context.Context, q *question) (any, error) {
+func (s *Server) setPassword(ctx context.Context, q *request) (any, error) {
 	if !q.who.Local() || q.who.Token {
 		return nil, failed(operator.CodeForbidden, "log in with the name and the password of an account at this server", "only a person who logged in with a password can change it")
 	}
 	return done(s.cfg.Accounts.SetPassword(ctx, q.by(), *q.body.(*operator.NewPassword)))
 }
 
-func (s *Server) addFirst(ctx context.Context, q *question) (any, error) {
+func (s *Server) addFirst(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.AddFirst(ctx, *q.body.(*operator.FirstAccount), q.from))
 }
 
-func (s *Server) accounts(ctx context.Context, _ *question) (any, error) {
+func (s *Server) accounts(ctx context.Context, _ *request) (any, error) {
 	list, err := s.cfg.Accounts.List(ctx)
 	return operator.Page[operator.Account]{Items: list}, err
 }
@@ -197,27 +197,27 @@ func (s *Server) accounts(ctx context.Context, _ *question) (any, error) {
 // errNoAccount is for who need not log in yet.
 var errNoAccount = failed(operator.CodeRefused, "make the first one on the server's machine: qiao account first --help", "there is no account yet")
 
-func (s *Server) addAccount(ctx context.Context, q *question) (any, error) {
+func (s *Server) addAccount(ctx context.Context, q *request) (any, error) {
 	if q.who.Name == "" {
 		return nil, errNoAccount
 	}
 	return done(s.cfg.Accounts.Add(ctx, q.by(), *q.body.(*operator.NewAccount)))
 }
 
-func (s *Server) changeAccount(ctx context.Context, q *question) (any, error) {
+func (s *Server) changeAccount(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.Change(ctx, q.by(), q.request.PathValue("name"), *q.body.(*operator.AccountChange)))
 }
 
-func (s *Server) removeAccount(ctx context.Context, q *question) (any, error) {
+func (s *Server) removeAccount(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.Remove(ctx, q.by(), q.request.PathValue("name"), uint64(q.number("revision", 0))))
 }
 
-func (s *Server) tokens(ctx context.Context, q *question) (any, error) {
+func (s *Server) tokens(ctx context.Context, q *request) (any, error) {
 	list, err := s.cfg.Accounts.Tokens(ctx, q.who)
 	return operator.Page[operator.Token]{Items: list}, err
 }
 
-func (s *Server) makeToken(ctx context.Context, q *question) (any, error) {
+func (s *Server) makeToken(ctx context.Context, q *request) (any, error) {
 	if q.who.Name == "" {
 		return nil, errNoAccount
 	}
@@ -228,7 +228,7 @@ func (s *Server) makeToken(ctx context.Context, q *question) (any, error) {
 	return made, err
 }
 
-func (s *Server) removeToken(ctx context.Context, q *question) (any, error) {
+func (s *Server) removeToken(ctx context.Context, q *request) (any, error) {
 	return done(s.cfg.Accounts.RemoveToken(ctx, q.who, q.from, q.request.PathValue("id")))
 }
 
@@ -257,7 +257,7 @@ func (s *Server) signOnPage() string {
 
 var errNoSignOn = notFound("log in with name and password", "people cannot log in with OpenID Connect here")
 
-func (s *Server) signOn(ctx context.Context, q *question) (any, error) {
+func (s *Server) signOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
 	}
@@ -271,7 +271,7 @@ func (s *Server) signOn(ctx context.Context, q *question) (any, error) {
 	return redirect(address), nil
 }
 
-func (s *Server) signedOn(ctx context.Context, q *question) (any, error) {
+func (s *Server) signedOn(ctx context.Context, q *request) (any, error) {
 	if s.cfg.SignOn == nil {
 		return nil, errNoSignOn
 	}
@@ -292,10 +292,10 @@ func (s *Server) signedOn(ctx context.Context, q *question) (any, error) {
 	return redirect("../../../"), nil
 }
 
-// peoplesRoutes are the paths about people, sessions and tokens.
+// accountRoutes are the paths about people, sessions and tokens.
 //
 //tidy:long a table
-func peoplesRoutes() []route {
+func accountRoutes() []route {
 	return []route{
 		{
 			method: http.MethodGet, path: "session", summary: "The caller's identity, and whether people have to log in",

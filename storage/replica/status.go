@@ -17,8 +17,8 @@ import (
 // Member is one node of a cluster.
 type Member = links.Member
 
-// standing is what the node knows of its cluster, and wakes who waits for a change.
-type standing struct {
+// clusterStatus is what the node knows of its cluster, and wakes who waits for a change.
+type clusterStatus struct {
 	mu      sync.Mutex
 	now     quorum.Standing
 	view    View          // the last one; look hands out copies that share its maps and slices, so nobody changes those
@@ -26,17 +26,17 @@ type standing struct {
 }
 
 // wake wakes who waits for a change. The caller has mu.
-func (s *standing) wake() {
+func (s *clusterStatus) wake() {
 	close(s.changed)
 	s.changed = make(chan struct{})
 }
 
-// await waits until something holds, which may be so when the standing has changed.
-func (s *Store) await(ctx context.Context, holds func(*standing) bool) error {
+// await waits for a condition, which it checks whenever the cluster's status changes.
+func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) error {
 	for {
-		s.standing.mu.Lock()
-		changed, done := s.standing.changed, holds(&s.standing)
-		s.standing.mu.Unlock()
+		s.status.mu.Lock()
+		changed, done := s.status.changed, holds(&s.status)
+		s.status.mu.Unlock()
 		if done {
 			return nil
 		}
@@ -63,24 +63,25 @@ func (s *Store) pause(d time.Duration) bool {
 }
 
 // Stands implements quorum.World.
-func (w *world) Stands(now quorum.Standing) {
+func (w *nodeHost) Stands(now quorum.Standing) {
 	s := (*Store)(w)
 	s.Follow(now)
-	s.standing.mu.Lock()
-	s.standing.now = now
-	s.standing.wake()
-	s.standing.mu.Unlock()
-	s.look()
+	s.status.mu.Lock()
+	s.status.now = now
+	s.status.wake()
+	s.status.mu.Unlock()
+	s.currentView()
 }
 
-// look takes a new look at the cluster. It reads all notes, so it is for what is asked a few times a second at most.
-func (s *Store) look() View {
+// currentView returns a fresh view of the cluster. It reads all notes, so it is for what is asked a few times a second
+// at most.
+func (s *Store) currentView() View {
 	if s.links == nil {
 		return View{}
 	}
-	s.standing.mu.Lock()
-	defer s.standing.mu.Unlock()
-	now, c := &s.standing.now, s.config.Cluster
+	s.status.mu.Lock()
+	defer s.status.mu.Unlock()
+	now, c := &s.status.now, s.config.Cluster
 	v := View{Self: c.Self, Wanted: c.Members, Names: map[uint64]string{}, Now: now.Members}
 	// From memory, and after the standing: a leader has applied all that the log says.
 	members, _ := s.state.Notes(context.Background(), noteMember)
@@ -104,19 +105,19 @@ func (s *Store) look() View {
 			v.leader = p.Member
 		}
 	}
-	if before := &s.standing.view; before.leader != v.leader || before.named != v.named {
-		s.standing.wake()
+	if before := &s.status.view; before.leader != v.leader || before.named != v.named {
+		s.status.wake()
 	}
-	s.standing.view = v
+	s.status.view = v
 	return v
 }
 
-// survey is a look of the leader, who also knows which nodes follow it, and how far.
-func (s *Store) survey(ctx context.Context) (View, error) {
-	v := s.look()
+// leaderView is currentView on the leader, which adds each follower's progress.
+func (s *Store) leaderView(ctx context.Context) (View, error) {
+	v := s.currentView()
 	v.Answers, v.Behind = map[string]uint64{}, map[uint64]uint64{}
 	var silent []uint64
-	if err := s.ask(ctx, func(n *quorum.Node) error {
+	if err := s.callInLoop(ctx, func(n *quorum.Node) error {
 		v.Now, v.settled, silent = n.Applied().Members, n.Settled(), n.Silent()
 		n.Behind(v.Behind)
 		return nil
@@ -132,8 +133,8 @@ func (s *Store) survey(ctx context.Context) (View, error) {
 	return v, nil
 }
 
-// ask has the loop call f, and waits for the answer.
-func (s *Store) ask(ctx context.Context, f func(*quorum.Node) error) error {
+// callInLoop runs f on the Raft loop, and waits for its result.
+func (s *Store) callInLoop(ctx context.Context, f func(*quorum.Node) error) error {
 	done := make(chan error, 1)
 	if !s.inbox.call(func(n *quorum.Node) { done <- f(n) }) {
 		return storage.ErrClosed
@@ -151,16 +152,16 @@ func (s *Store) ask(ctx context.Context, f func(*quorum.Node) error) error {
 // Leader returns who leads, as far as this node knows, and a channel that is closed when that may have changed. The
 // zero Member is nobody. This node is named only when it has applied all that came before, and may act.
 func (s *Store) Leader() (Member, <-chan struct{}) {
-	s.standing.mu.Lock()
-	defer s.standing.mu.Unlock()
-	return s.standing.view.leader, s.standing.changed
+	s.status.mu.Lock()
+	defer s.status.mu.Unlock()
+	return s.status.view.leader, s.status.changed
 }
 
 // Members are the nodes of the cluster whose addresses are known; none for a node alone.
 func (s *Store) Members() []Member {
-	s.standing.mu.Lock()
-	defer s.standing.mu.Unlock()
-	return slices.DeleteFunc(s.standing.view.members(), func(m Member) bool { return m.Address == "" })
+	s.status.mu.Lock()
+	defer s.status.mu.Unlock()
+	return slices.DeleteFunc(s.status.view.members(), func(m Member) bool { return m.Address == "" })
 }
 
 // Role tells how a node of a cluster stands.
@@ -179,10 +180,10 @@ type Role struct {
 
 // Role returns how this node of a cluster stands.
 func (s *Store) Role() Role {
-	s.standing.mu.Lock()
-	defer s.standing.mu.Unlock()
+	s.status.mu.Lock()
+	defer s.status.mu.Unlock()
 	role := Role{
-		Name: s.config.Cluster.Self, Leader: s.standing.view.leader.Name, Term: s.standing.now.Term,
+		Name: s.config.Cluster.Self, Leader: s.status.view.leader.Name, Term: s.status.now.Term,
 		Last: s.last.Load(), Applied: s.applied.Load(),
 	}
 	if heard := time.Duration(s.heard.Load()); heard > 0 && role.Leader != role.Name {
@@ -206,12 +207,12 @@ type Part struct {
 
 // Parts tells how the nodes of the cluster stand, as the leader sees them.
 func (s *Store) Parts(ctx context.Context) ([]Part, error) {
-	if _, err := s.present(); err != nil {
+	if _, err := s.currentLeadership(); err != nil {
 		return nil, err
 	}
-	v, err := s.survey(ctx)
+	v, err := s.leaderView(ctx)
 	for tries := 0; err == nil && !v.settled && tries < 100 && s.pause(s.config.Cluster.ElectionTimeout/100); tries++ {
-		v, err = s.survey(ctx) // who hears that a change is done may stop any node
+		v, err = s.leaderView(ctx) // who hears that a change is done may stop any node
 	}
 	if err != nil {
 		return nil, err
@@ -234,7 +235,7 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 // each directory that votes. Until then another node that is stopped may leave the cluster without a majority: a directory
 // without a name keeps its vote when its node comes back with an empty one.
 func (s *Store) HasVote() bool {
-	v := s.look()
+	v := s.currentView()
 	unnamed := slices.ContainsFunc(v.Now.Voters, func(id uint64) bool { return v.Names[id] == "" })
 	return !unnamed && len(v.Now.VotersOutgoing) == 0 && slices.Contains(v.Now.Voters, s.Identity().number())
 }
@@ -243,7 +244,7 @@ func (s *Store) HasVote() bool {
 // with a log may lead, of which this node need not know yet, unless it leads itself.
 func (p *peer) Admit(theirs *links.Hello) error {
 	leads := p.leads.Load()
-	v := (*Store)(p).look()
+	v := (*Store)(p).currentView()
 	switch {
 	case p.recovering.Load(): // who connected now would take it for another directory than the one that votes
 		return errRecovers

@@ -19,13 +19,13 @@ const (
 	maxName     = 64
 )
 
-// people are all accounts. They are one document of the store, so that a rule about several
+// users are all accounts. They are one document of the store, so that a rule about several
 // accounts, such as that one administrator is left, holds whoever changes them at once.
-type people struct {
+type users struct {
 	// Revision makes each version of the document another text.
 	Revision uint64             `json:"revision"`
 	Accounts map[string]account `json:"accounts"`
-	// Last is the record of the change that led to this revision: see settle.
+	// Last is the record of the change that led to this revision: see flushAudit.
 	Last *operator.Record `json:"last,omitempty"`
 }
 
@@ -41,7 +41,7 @@ type account struct {
 
 const peopleKey = "people"
 
-func readPeople(value string) (p people, err error) {
+func readPeople(value string) (p users, err error) {
 	if value != "" {
 		err = json.Unmarshal([]byte(value), &p)
 	}
@@ -52,7 +52,7 @@ func readPeople(value string) (p people, err error) {
 }
 
 // note is the document in the store.
-func (p people) note() (storage.Note, error) {
+func (p users) note() (storage.Note, error) {
 	value, err := json.Marshal(p)
 	return storage.Note{Kind: storage.NotePeople, Key: peopleKey, Value: storage.ASCII(string(value))}, err
 }
@@ -74,7 +74,7 @@ func checkRole(r operator.Role) error {
 }
 
 // with returns the people with one account added or replaced, or, if a is nil, removed.
-func (p people) with(name string, a *account) people {
+func (p users) with(name string, a *account) users {
 	p.Accounts = maps.Clone(p.Accounts)
 	if p.Accounts == nil {
 		p.Accounts = make(map[string]account)
@@ -86,7 +86,7 @@ func (p people) with(name string, a *account) people {
 	return p
 }
 
-func (p people) add(name string, a account) (people, error) {
+func (p users) add(name string, a account) (users, error) {
 	if _, there := p.Accounts[name]; there {
 		return p, conflict("choose another name, or change the account", "there is an account "+name+" already")
 	}
@@ -101,7 +101,7 @@ func (p people) add(name string, a account) (people, error) {
 }
 
 // find returns an account for a change by who has seen it at a revision; 0 is any.
-func (p people) find(name string, revision uint64) (account, error) {
+func (p users) find(name string, revision uint64) (account, error) {
 	a, there := p.Accounts[name]
 	if !there {
 		return a, &operator.Error{Code: operator.CodeNotFound, Message: "there is no account " + name, Remedy: "see the list of accounts"}
@@ -113,7 +113,7 @@ func (p people) find(name string, revision uint64) (account, error) {
 }
 
 // change replaces the parts of an account that are not empty.
-func (p people) change(name string, seen uint64, role operator.Role, password, key string) (people, error) {
+func (p users) change(name string, seen uint64, role operator.Role, password, key string) (users, error) {
 	a, err := p.find(name, seen)
 	if err != nil {
 		return p, err
@@ -121,18 +121,18 @@ func (p people) change(name string, seen uint64, role operator.Role, password, k
 	a.Revision++
 	a.Role = cmp.Or(role, a.Role)
 	a.Password, a.Key = cmp.Or(password, a.Password), cmp.Or(key, a.Key)
-	return p.with(name, &a).governed()
+	return p.with(name, &a).requireAdmin()
 }
 
-func (p people) remove(name string, seen uint64) (people, error) {
+func (p users) remove(name string, seen uint64) (users, error) {
 	if _, err := p.find(name, seen); err != nil {
 		return p, err
 	}
-	return p.with(name, nil).governed()
+	return p.with(name, nil).requireAdmin()
 }
 
-// governed refuses people without an administrator.
-func (p people) governed() (people, error) {
+// requireAdmin refuses people without an administrator.
+func (p users) requireAdmin() (users, error) {
 	for _, a := range p.Accounts {
 		if a.Role == operator.Administer {
 			return p, nil

@@ -24,19 +24,19 @@ func (t Times) Plus(earlier Times) Times {
 	return t
 }
 
-// timing fills Times.
-type timing struct {
+// histogram fills Times.
+type histogram struct {
 	counts [len(Times{})]atomic.Uint64
 	sum    atomic.Int64 // nanoseconds
 }
 
-func (t *timing) add(d time.Duration) {
+func (t *histogram) add(d time.Duration) {
 	d = max(d, 0) // a clock was set back
 	t.counts[min(bits.Len64(uint64(d/shortestTime)), len(t.counts)-1)].Add(1)
 	t.sum.Add(int64(d))
 }
 
-func (t *timing) now() (times Times, sum time.Duration) {
+func (t *histogram) now() (times Times, sum time.Duration) {
 	for i := range t.counts {
 		times[i] = t.counts[i].Load()
 	}

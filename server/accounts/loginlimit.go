@@ -22,15 +22,15 @@ const (
 	maxGuessers = 20_000
 )
 
-// guesses limits how fast passwords can be guessed. It counts by account and address together,
+// loginLimiter limits how fast passwords can be guessed. It counts by account and address together,
 // so that whoever guesses from elsewhere does not lock the owner out.
-type guesses struct {
+type loginLimiter struct {
 	mu    sync.Mutex
-	tries map[guess]*tries
+	tries map[loginKey]*tries
 }
 
-// guess is who fails: an address with the name of an account, or with none for all.
-type guess struct {
+// loginKey is who fails: an address with the name of an account, or with none for all.
+type loginKey struct {
 	from netip.Prefix
 	name string
 }
@@ -72,11 +72,11 @@ func networkOf(from string) netip.Prefix {
 
 // begin counts an attempt as failed until succeeded says otherwise, so that many at once are no
 // way around the limit. The error tells how long to wait.
-func (g *guesses) begin(now time.Time, name, from string) error {
+func (g *loginLimiter) begin(now time.Time, name, from string) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
-	both := map[guess]int{{network, name}: freeFailures, {network, ""}: freeOfAddress}
+	both := map[loginKey]int{{network, name}: freeFailures, {network, ""}: freeOfAddress}
 	for of, free := range both {
 		t := g.tries[of]
 		if t != nil && now.Sub(t.last) > forgotten {
@@ -90,7 +90,7 @@ func (g *guesses) begin(now time.Time, name, from string) error {
 			}
 		}
 	}
-	g.makeRoom(now)
+	g.evict(now)
 	for of := range both {
 		if g.tries[of] == nil {
 			g.tries[of] = &tries{}
@@ -102,10 +102,10 @@ func (g *guesses) begin(now time.Time, name, from string) error {
 	return nil
 }
 
-// makeRoom forgets what is over, and if that is not enough the oldest.
-func (g *guesses) makeRoom(now time.Time) {
+// evict forgets what is over, and if that is not enough the oldest.
+func (g *loginLimiter) evict(now time.Time) {
 	if g.tries == nil {
-		g.tries = make(map[guess]*tries)
+		g.tries = make(map[loginKey]*tries)
 	}
 	if len(g.tries) < maxGuessers {
 		return
@@ -119,12 +119,12 @@ func (g *guesses) makeRoom(now time.Time) {
 	}
 }
 
-// takeBack makes an attempt one that was not made.
-func (g *guesses) takeBack(name, from string) {
+// cancelAttempt stops counting an attempt.
+func (g *loginLimiter) cancelAttempt(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
-	for of := range map[guess]bool{{network, name}: true, {network, ""}: true} {
+	for of := range map[loginKey]bool{{network, name}: true, {network, ""}: true} {
 		if t := g.tries[of]; t != nil {
 			t.undo()
 		}
@@ -132,12 +132,12 @@ func (g *guesses) takeBack(name, from string) {
 }
 
 // succeeded takes an attempt back, and forgives the account's earlier ones.
-func (g *guesses) succeeded(name, from string) {
+func (g *loginLimiter) succeeded(name, from string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	network := networkOf(from)
-	delete(g.tries, guess{network, name})
-	if t := g.tries[guess{network, ""}]; t != nil {
+	delete(g.tries, loginKey{network, name})
+	if t := g.tries[loginKey{network, ""}]; t != nil {
 		t.undo()
 	}
 }

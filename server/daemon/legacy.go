@@ -10,28 +10,28 @@ import (
 	"github.com/qiao-tx/qiao/storage/replica"
 )
 
-// earlier finds who leads those nodes of the cluster that still run a release with another form of the log. As long as
+// legacyLeader finds who leads those nodes of the cluster that still run a release with another form of the log. As long as
 // they are most of the nodes, they decide, and this node has no part in that; it passes its clients' requests on.
-type earlier struct {
+type legacyLeader struct {
 	store  *replica.Store
 	logger *slog.Logger
 	leader atomic.Pointer[string] // its address
 }
 
 // address is that of the leader, or empty.
-func (e *earlier) address() string {
+func (e *legacyLeader) address() string {
 	if leader := e.leader.Load(); leader != nil {
 		return *leader
 	}
 	return ""
 }
 
-// lookForEarlier is how often the leader is looked for.
-const lookForEarlier = 250 * time.Millisecond
+// legacyPollInterval is how often the leader is looked for.
+const legacyPollInterval = 250 * time.Millisecond
 
 // follow keeps the address up to date until ctx ends.
-func (e *earlier) follow(ctx context.Context, client *http.Client) {
-	tick := time.NewTicker(lookForEarlier)
+func (e *legacyLeader) follow(ctx context.Context, client *http.Client) {
+	tick := time.NewTicker(legacyPollInterval)
 	defer tick.Stop()
 	for {
 		found := ""

@@ -8,7 +8,7 @@ import (
 )
 
 func TestTimesAreCountedBelowTheirBounds(t *testing.T) {
-	var of timing
+	var of histogram
 	for _, d := range []time.Duration{-time.Second, 0, 99 * time.Microsecond, 100 * time.Microsecond, 399 * time.Microsecond, 400 * time.Microsecond, time.Hour} {
 		of.add(d)
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// holdings are the bytes, about, that live transactions take, by the application that began them.
-type holdings struct {
+// memoryUsage are the bytes, about, that live transactions take, by the application that began them.
+type memoryUsage struct {
 	of  map[string]*holding
 	all int64
 }
@@ -53,7 +53,7 @@ func sizeOf(b *storage.Batch) (bytes int) {
 
 // add counts what b adds to t, whose state has it. What branches leave when they end counts until the
 // transaction ends, which is soon.
-func (h *holdings) add(t *txn, b *storage.Batch) {
+func (h *memoryUsage) add(t *txn, b *storage.Batch) {
 	if t.holder == nil {
 		application := t.state.Global.ApplicationID
 		if t.holder = h.of[application]; t.holder == nil {
@@ -69,7 +69,7 @@ func (h *holdings) add(t *txn, b *storage.Batch) {
 }
 
 // drop forgets a transaction that has ended.
-func (h *holdings) drop(t *txn) {
+func (h *memoryUsage) drop(t *txn) {
 	h.all -= t.bytes
 	t.holder.bytes -= t.bytes
 	if t.holder.transactions--; t.holder.transactions == 0 {

@@ -71,7 +71,7 @@ func (e *events) Pop() any {
 // serving is a machine at work.
 type serving struct {
 	machine
-	pace         *pace
+	admission    *admissionControl
 	end          time.Duration
 	random       *rand.Rand
 	next         events
@@ -86,8 +86,8 @@ func at(d time.Duration) time.Time { return time.Unix(1000, 0).Add(d) }
 // serve has applications ask for transactions until end, and ends all that began.
 func (m machine) serve(bound, end time.Duration, all ...*offered) {
 	s := &serving{machine: m, end: end, random: rand.New(rand.NewPCG(1, 2))}
-	s.pace = newPace(bound, s.behind)
-	s.pace.set(bound, 16_384)
+	s.admission = newAdmissionControl(bound, s.behind)
+	s.admission.set(bound, 16_384)
 	for _, o := range all {
 		for range o.callers {
 			s.add(event{at: time.Duration(s.random.Int64N(int64(time.Second))), kind: wanted, by: o})
@@ -152,17 +152,17 @@ func (s *serving) work(now time.Duration) {
 	}
 	cost := s.cost / 4
 	if !e.begins && e.n > 0 {
-		s.pace.read(now-e.came, at(now))
+		s.admission.read(now-e.came, at(now))
 	}
 	if e.n == 1 && !e.begins {
 		held := e
-		switch s.pace.enter(origin{e.by.application, !e.by.java}, at(now), func(now bool) { s.begin(held, now) }) {
+		switch s.admission.admit(origin{e.by.application, !e.by.java}, at(now), func(now bool) { s.begin(held, now) }) {
 		case begins:
 		case isRefused:
 			s.refuse(e)
 			e.n = 0
 		case waitsFirst:
-			s.add(event{at: now + paceTurn, kind: turns})
+			s.add(event{at: now + admitInterval, kind: turns})
 			e.n = 0
 		default:
 			e.n = 0
@@ -177,7 +177,7 @@ func (s *serving) work(now time.Duration) {
 		return
 	}
 	if e.n > 1 {
-		s.pace.asked()
+		s.admission.requestStarted()
 	}
 	s.stored = max(s.stored, now+cost) + s.store/4
 	if s.away != nil {
@@ -198,7 +198,7 @@ func (s *serving) turn(e event) {
 			return
 		}
 	}
-	d := s.pace.turn(at(e.at))
+	d := s.admission.tick(at(e.at))
 	for _, b := range d.begin {
 		b.begin(true)
 	}
@@ -206,7 +206,7 @@ func (s *serving) turn(e event) {
 		b.begin(false)
 	}
 	if d.more {
-		s.add(event{at: e.at + paceTurn, kind: turns})
+		s.add(event{at: e.at + admitInterval, kind: turns})
 	}
 	s.work(e.at)
 }
@@ -231,7 +231,7 @@ func (s *serving) refuse(e event) {
 
 func (s *serving) answer(e event) {
 	if e.n > 1 {
-		s.pace.took(e.at-e.came, at(e.at), e.n == 4)
+		s.admission.requestDone(e.at-e.came, at(e.at), e.n == 4)
 	}
 	if e.n == 4 {
 		e.by.took = append(e.by.took, took{e.wanted, e.at - e.wanted})
@@ -377,15 +377,15 @@ func TestNoOverload(t *testing.T) {
 
 // One request may take long because it waits for a row, or for a service. That does not have others wait in an overload.
 func TestOverloadAfterALongRequest(t *testing.T) {
-	p := newPace(testBound, func() time.Duration { return time.Hour })
-	p.asked()
-	p.took(3*time.Second, at(3*time.Second), true)
+	p := newAdmissionControl(testBound, func() time.Duration { return time.Hour })
+	p.requestStarted()
+	p.requestDone(3*time.Second, at(3*time.Second), true)
 	for range 1000 {
-		p.enter(origin{"busy", true}, at(3*time.Second), nil)
+		p.admit(origin{"busy", true}, at(3*time.Second), nil)
 	}
 	refused := 0
-	for after := paceTurn; after <= 2*testBound; after += paceTurn {
-		refused += len(p.turn(at(3*time.Second + after)).refuse)
+	for after := admitInterval; after <= 2*testBound; after += admitInterval {
+		refused += len(p.tick(at(3*time.Second + after)).refuse)
 	}
 	assert.Greater(t, refused, 900)
 }
@@ -393,16 +393,16 @@ func TestOverloadAfterALongRequest(t *testing.T) {
 // The clock leaps when a machine was suspended or its time is set: what is read then seems to have waited for hours. A server
 // that is overloaded afterwards refuses nevertheless.
 func TestOverloadAfterALeapOfTheClock(t *testing.T) {
-	p := newPace(testBound, func() time.Duration { return time.Hour })
+	p := newAdmissionControl(testBound, func() time.Duration { return time.Hour })
 	p.read(0, at(0))
 	p.read(10*time.Hour, at(10*time.Hour))
 	refused := 0
-	for after := time.Duration(0); after < 12*time.Second; after += paceTurn {
+	for after := time.Duration(0); after < 12*time.Second; after += admitInterval {
 		now := at(10*time.Hour + after)
 		for range 10 {
-			p.enter(origin{"busy", true}, now, nil)
+			p.admit(origin{"busy", true}, now, nil)
 		}
-		refused += len(p.turn(now).refuse)
+		refused += len(p.tick(now).refuse)
 	}
 	assert.Positive(t, refused)
 }

@@ -28,12 +28,12 @@ func TestALockedRowHoldsUpItsTransactionOnly(t *testing.T) {
 		outcomes := written(s, decide, locking(200, "t:2"))
 		require.NoError(t, outcomes[1])
 		require.ErrorIs(t, outcomes[0], storage.ErrUnavailable)
-		require.ErrorIs(t, outcomes[0], errHeldUp)
+		require.ErrorIs(t, outcomes[0], errLockTimeout)
 
 		before := s.tries.Load()
 		for i := range int64(20) {
 			err = s.Apply(t.Context(), decide)
-			require.ErrorIs(t, err, errHeldUp)
+			require.ErrorIs(t, err, errLockTimeout)
 			require.ErrorContains(t, err, locked.XID)
 			require.NoError(t, s.Apply(t.Context(), locking(1000+10*i, fmt.Sprintf("u:%d", i))))
 		}
@@ -72,7 +72,7 @@ func TestTheTablesAreEdited(t *testing.T) {
 			lock, unlock = "SET lock_timeout='60s'; BEGIN; LOCK TABLE global_table", "ROLLBACK"
 		}
 		edit(console, lock)
-		require.Eventually(t, func() bool { s.node.Hurry(); return errors.Is(s.Ready(), errHeldUp) }, time.Minute, 10*time.Millisecond)
+		require.Eventually(t, func() bool { s.node.Hurry(); return errors.Is(s.Ready(), errLockTimeout) }, time.Minute, 10*time.Millisecond)
 		edit(console, unlock)
 		require.Eventually(t, func() bool { s.node.Hurry(); return s.Ready() == nil }, time.Minute, 10*time.Millisecond)
 	})

@@ -6,10 +6,10 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
-// Alarm paces the lines of the log about something that lasts: one at once, the next at
-// growing intervals. What comes and goes is told no oftener.
+// Alarm rate-limits the log messages about a lasting condition: the first is allowed at once, later ones at growing
+// intervals. A condition that flaps is not logged more often.
 type Alarm struct {
-	// on: the log says that it lasts.
+	// on is set from a logged warning until End.
 	on     bool
 	next   time.Time
 	logged int
@@ -20,7 +20,7 @@ const (
 	lastPause  = time.Hour
 )
 
-// Ring tells whether the log is to say now that it lasts.
+// Ring reports whether the warning may be logged now, and if so starts the next interval.
 func (a *Alarm) Ring(now time.Time) bool {
 	if now.Before(a.next) {
 		return false
@@ -31,12 +31,12 @@ func (a *Alarm) Ring(now time.Time) bool {
 	return true
 }
 
-// End tells whether the log is to say that it is over.
+// End clears the condition. It reports whether a warning was logged, so that the recovery should be too.
 func (a *Alarm) End() bool {
 	was := a.on
 	a.on = false
 	return was
 }
 
-// Silent tells whether all is told, so that the next time is a first one.
+// Silent reports whether the condition is cleared and the interval has passed, so that the Alarm can be discarded.
 func (a *Alarm) Silent(now time.Time) bool { return !a.on && !now.Before(a.next) }

@@ -8,19 +8,19 @@ import (
 // maxIdleRunners caps the goroutines that wait for work.
 const maxIdleRunners = 1024
 
-// runners runs work on goroutines that are used again: a decision grows a new
+// workerPool runs work on goroutines that are used again: a decision grows a new
 // goroutine's stack several times, which under load costs more than deciding.
-type runners struct {
+type workerPool struct {
 	work chan func()
 	idle atomic.Int64
 	all  sync.WaitGroup
 }
 
-func newRunners() *runners { return &runners{work: make(chan func())} }
+func newRunners() *workerPool { return &workerPool{work: make(chan func())} }
 
 // spawn runs f on a waiting goroutine, or on a new one. It must not be called
 // once close has been.
-func (r *runners) spawn(f func()) {
+func (r *workerPool) spawn(f func()) {
 	select {
 	case r.work <- f:
 	default:
@@ -30,7 +30,7 @@ func (r *runners) spawn(f func()) {
 
 // run runs f and whatever comes after it, until close or until enough others
 // wait.
-func (r *runners) run(f func()) {
+func (r *workerPool) run(f func()) {
 	for ok := true; ok; {
 		f()
 		ok = false
@@ -42,7 +42,7 @@ func (r *runners) run(f func()) {
 }
 
 // close ends the goroutines that wait, and waits for the others.
-func (r *runners) close() {
+func (r *workerPool) close() {
 	close(r.work)
 	r.all.Wait()
 }

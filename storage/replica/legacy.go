@@ -27,22 +27,22 @@ func (s *Store) Earlier() (all []Member) {
 	return all
 }
 
-// herald has a node with a log of format 1 know this one while it leads, so that it passes its clients' requests on. To that node it
-// is a heartbeat of its own protocol, which brings no entries. What it answers counts for nothing.
-func (s *Store) herald(to Member) {
+// sendLegacyHeartbeats announces this node, while it leads, to a node with a log of format 1, so that that node
+// forwards its clients' requests. It sends empty heartbeats in that node's protocol, and ignores the responses.
+func (s *Store) sendLegacyHeartbeats(to Member) {
 	timeout := s.config.Cluster.ElectionTimeout
 	for s.pause(timeout / 5) {
 		if s.leads.Load() == nil || !slices.Contains(s.Earlier(), to) {
 			continue
 		}
-		nc, err := s.callEarlier(to)
+		nc, err := s.dialLegacy(to)
 		if err != nil {
 			continue // at the next tick
 		}
 		s.running.Go(func() { _, _ = io.Copy(io.Discard, nc) }) // until it is closed
 		for leads := s.leads.Load(); leads != nil && err == nil; leads = s.leads.Load() {
 			if err = nc.SetWriteDeadline(time.Now().Add(timeout)); err == nil {
-				_, err = nc.Write(heartbeat(leads.Term(), s.config.Cluster.self()))
+				_, err = nc.Write(legacyHeartbeat(leads.Term(), s.config.Cluster.self()))
 			}
 			if !s.pause(timeout / 5) {
 				break
@@ -52,8 +52,8 @@ func (s *Store) herald(to Member) {
 	}
 }
 
-// callEarlier connects to a node as another one of its release does.
-func (s *Store) callEarlier(to Member) (net.Conn, error) {
+// dialLegacy connects to a node with a log of format 1, using that release's handshake.
+func (s *Store) dialLegacy(to Member) (net.Conn, error) {
 	c := s.config.Cluster
 	ctx, cancel := context.WithTimeout(context.Background(), c.ElectionTimeout)
 	defer cancel()
@@ -86,9 +86,9 @@ func (s *Store) callEarlier(to Member) (net.Conn, error) {
 	return nc, nil
 }
 
-// heartbeat is what hashicorp/raft sends to a follower that it has no entries for: the kind of the message, and in
+// legacyHeartbeat is what hashicorp/raft sends to a follower that it has no entries for: the kind of the message, and in
 // MessagePack a map with the fields of AppendEntriesRequest that are not zero.
-func heartbeat(term uint64, from Member) []byte {
+func legacyHeartbeat(term uint64, from Member) []byte {
 	const appendEntries, protocol = 0, 3
 	text := func(b []byte, s string) []byte {
 		return append(binary.BigEndian.AppendUint16(append(b, 0xda), uint16(len(s))), s...)

@@ -13,12 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Trouble is what keeps transactions from their end, as far as this node knows.
+// Trouble is this node's diagnostics: what keeps transactions from finishing.
 type Trouble struct {
 	// Parked are the transactions that wait for an operator, Retrying those that wait for a
 	// service, by their XIDs in order.
 	Parked, Retrying []string
-	// Away are the resources that transactions wait for.
+	// Away are the unreachable or failing resources that transactions wait for.
 	Away []operator.Away
 	// Waits are the transactions that wait for rows of others.
 	Waits []operator.Wait
@@ -28,7 +28,7 @@ type Trouble struct {
 	Late Late
 }
 
-// Trouble tells what keeps transactions from their end.
+// Trouble returns the current diagnostics.
 func (c *Coordinator) Trouble() Trouble {
 	var t Trouble
 	c.parked.mu.Lock()

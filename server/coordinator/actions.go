@@ -14,7 +14,7 @@ import (
 // maxOffers caps the branches that are offered to be resolved.
 const maxOffers = 20
 
-// Offers lists what an operator may do at a moment, in milliseconds since 1970, to a transaction as it is.
+// Offers lists the actions that an operator may take on a transaction at now, in Unix milliseconds.
 // connected tells whether a client is connected that would get an order to a branch.
 func Offers(s *storage.State, now int64, connected func(*storage.Branch) bool) []operator.Offer {
 	offers := []operator.Offer{}
@@ -28,7 +28,7 @@ func Offers(s *storage.State, now int64, connected func(*storage.Branch) bool) [
 	var offered []int64
 	for _, id := range unresolved(s) {
 		b := s.Branch(id)
-		if b == nil || slices.Contains(offered, b.ID) || len(offered) == maxOffers || judged(s, b) && !connected(b) ||
+		if b == nil || slices.Contains(offered, b.ID) || len(offered) == maxOffers || verifiedByService(s, b) && !connected(b) ||
 			!possible(s, now, txn.Operate{Ask: txn.AskResolve, Branch: b.ID, Reachable: connected(b)}) {
 			continue
 		}
@@ -117,9 +117,9 @@ func beforeRetry(s *storage.State) string {
 	return ""
 }
 
-// judged tells whether the service itself looks if a branch is put right, for which it has to be
+// verifiedByService tells whether the service itself looks if a branch is put right, for which it has to be
 // connected.
-func judged(s *storage.State, b *storage.Branch) bool {
+func verifiedByService(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !txn.Commits(s)
 }
 

@@ -26,7 +26,7 @@ type Content struct {
 // progress tells whether the store answers.
 func Look(ctx context.Context, store storage.Movable, now int64, progress *Progress) (Content, error) {
 	progress.enter(lookAtSource, 0)
-	p := &patient{store, "source", defaultPatience, progress}
+	p := &retryingStore{store, "source", defaultPatience, progress}
 	if err := Unfinished(ctx, p); err != nil {
 		return Content{}, err
 	}
@@ -35,7 +35,7 @@ func Look(ctx context.Context, store storage.Movable, now int64, progress *Progr
 
 const lookAtSource = "look at the source"
 
-func (p *patient) look(ctx context.Context, now int64) (Content, error) {
+func (p *retryingStore) look(ctx context.Context, now int64) (Content, error) {
 	c := Content{Statuses: make(map[string]int64)}
 	err := p.Scan(ctx, 0, func(s storage.State) bool {
 		c.Transactions++

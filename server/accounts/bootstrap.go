@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// first is the token that makes the first account: whoever can read the server's files may.
-type first struct {
+// bootstrapToken is the token that makes the first account: whoever can read the server's files may.
+type bootstrapToken struct {
 	mu    sync.Mutex
 	token string // empty: none is possible
 }
@@ -25,7 +25,7 @@ type first struct {
 func (a *Accounts) Begin(ctx context.Context) error {
 	v, err := a.latest(ctx)
 	if err == nil {
-		err = a.settle(ctx, v.people)
+		err = a.flushAudit(ctx, v.people)
 	}
 	if why := (*operator.Error)(nil); errors.As(err, &why) && why.Code == operator.CodeUnavailable {
 		select {
@@ -110,7 +110,7 @@ func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from s
 			Remedy: "read it on the server's machine, from " + a.cfg.FirstToken + "; each server has its own",
 		}
 	}
-	err = a.edit(ctx, By{made.name, from}.did(operator.AddAccount, made.name), func(p people) (people, error) {
+	err = a.edit(ctx, By{made.name, from}.auditRecord(operator.AddAccount, made.name), func(p users) (users, error) {
 		if len(p.Accounts) > 0 && !a.cfg.Recover {
 			return p, &operator.Error{Code: operator.CodeRefused, Message: "the first account is there already", Remedy: "log in, or ask an administrator for an account"}
 		}
@@ -124,5 +124,5 @@ func (a *Accounts) AddFirst(ctx context.Context, n operator.FirstAccount, from s
 	if err := a.removeToken(); err != nil {
 		a.cfg.Logger.Warn("the file with the used token for the first account could not be removed", "error", err)
 	}
-	return a.told(nil, "an administrator was made with the server's token", "account", made.name, "from", from)
+	return a.logChange(nil, "an administrator was made with the server's token", "account", made.name, "from", from)
 }

@@ -17,7 +17,7 @@ import (
 const knownHeartbeat = "\x00\x84\xafProtocolVersion\x03\xa2ID\xda\x00\x01b\xa4Addr\xda\x00\x0b127.0.0.1:1\xa4Term\xcf\x00\x00\x00\x00\x6b\x29\xe7\x07"
 
 func TestHeartbeatForEarlierReleases(t *testing.T) {
-	require.Equal(t, knownHeartbeat, string(heartbeat(1797908231, Member{Name: "b", Address: "127.0.0.1:1"})))
+	require.Equal(t, knownHeartbeat, string(legacyHeartbeat(1797908231, Member{Name: "b", Address: "127.0.0.1:1"})))
 }
 
 // A connection begins as nodes with logs of format 1 expect it, or is given up.
@@ -39,7 +39,7 @@ func TestCallOfEarlierReleases(t *testing.T) {
 				_ = theirs.Close()
 			}
 		}()
-		nc, err := s.callEarlier(Member{Name: "c", Address: "h:3"})
+		nc, err := s.dialLegacy(Member{Name: "c", Address: "h:3"})
 		if !works {
 			require.Error(t, err)
 			continue

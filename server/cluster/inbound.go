@@ -60,7 +60,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		old.Close()
 	}
 	if l != nil {
-		l.heard()
+		l.wakeUp()
 	}
 	m.cfg.Logger.Debug("another coordinator opened a link", "node", from, "from", conn.RemoteAddr())
 	g.reply(r, &protocol.RegisterTMResult{
@@ -184,7 +184,7 @@ func (g *Guest) channel(r rpc.Request) (*peers.Channel, error) {
 	if len(g.channels) >= maxRemote {
 		return nil, fmt.Errorf("node %s announces more than %d resource managers", g.node, maxRemote)
 	}
-	c := g.mesh.cfg.Peers.OpenRemote(g.node, &way{g, map[string]string{protocol.HeadChannel: strconv.FormatUint(number, 10)}}, address)
+	c := g.mesh.cfg.Peers.OpenRemote(g.node, &remoteRoute{g, map[string]string{protocol.HeadChannel: strconv.FormatUint(number, 10)}}, address)
 	g.channels[number] = c
 	return c, nil
 }
@@ -213,14 +213,14 @@ func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
 	}, nil)
 }
 
-// way is how orders get to a resource manager of another node.
-type way struct {
+// remoteRoute is how orders get to a resource manager of another node.
+type remoteRoute struct {
 	guest *Guest
 	head  map[string]string
 }
 
 // Go implements peers.Carrier.
-func (w *way) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
+func (w *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	g := w.guest
 	g.mesh.stats.relayed.Add(1)
 	g.conn.Ask(m, w.head, timeout, func(r rpc.Response, err error) {

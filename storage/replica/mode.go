@@ -16,7 +16,8 @@ import (
 // to Store.Serve.
 const Opening = links.Opening
 
-// Duty is what a node of a cluster takes part in.
+// Duty is a node's mode: Serve for a server, Copy for the node that copies the store, and Lend for one that only
+// replicates the log meanwhile.
 type Duty = links.Duty
 
 // The duties of nodes: see package links.
@@ -26,20 +27,21 @@ const (
 	Copy  = links.Copy
 )
 
-// copies tells whether this node copies the cluster's store. As the others only lend their logs, nobody else writes: once it has led,
-// what it has applied stays the last word.
-func (s *Store) copies() bool { return s.config.Cluster != nil && s.config.Cluster.Duty == Copy }
+// inCopyMode reports whether this node copies the cluster's store. The others then only replicate the log, so nobody
+// else writes: once this node has led, its applied state stays current.
+func (s *Store) inCopyMode() bool { return s.config.Cluster != nil && s.config.Cluster.Duty == Copy }
 
-// reads are the questions to whichever store has the last word.
+// reads directs reads to the state that is current.
 func (s *Store) reads() shared.Reads {
-	if s.copies() {
+	if s.inCopyMode() {
 		return func() (storage.Store, error) { return s.state, nil }
 	}
-	return shared.ReadsOf(s.present)
+	return shared.ReadsOf(s.currentLeadership)
 }
 
-// insist applies a Batch at the node that copies. One that fails because it has lost the lead is repeated when it has it back.
-func (s *Store) insist(ctx context.Context, b *storage.Batch) error {
+// applyWithRetry applies a Batch on a node in Copy mode. If the node loses the leadership, it retries once it leads
+// again.
+func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
 	for doubted := false; ; {
 		err := shared.Apply(ctx, b, s.Submit)
 		lost := errors.Is(err, storage.ErrLeadLost)
@@ -78,15 +80,15 @@ func (s *Store) Return() (err error) {
 		if p.Duty != Lend {
 			continue
 		}
-		if e := s.returnTo(p.Member); e != nil {
+		if e := s.notifyCopyDone(p.Member); e != nil {
 			err = errors.Join(err, fmt.Errorf("node %s: %w", p.Name, e))
 		}
 	}
 	return err
 }
 
-// returnTo tells one node, and tries again for a while: a busy machine may have ended the connection before it was read.
-func (s *Store) returnTo(m Member) error {
+// notifyCopyDone tells one node, and tries again for a while: a busy machine may have ended the connection before it was read.
+func (s *Store) notifyCopyDone(m Member) error {
 	const patience = 10 * time.Second
 	for began := time.Now(); ; {
 		_, err := s.links.Ask(context.Background(), m, links.Copied)
@@ -96,10 +98,10 @@ func (s *Store) returnTo(m Member) error {
 	}
 }
 
-// meetItself calls the address at which the others look for this node, until this very process answers. Another one that
+// detectDuplicateNode calls the address at which the others look for this node, until this very process answers. Another one that
 // answers under its name is what the others take for it: then two processes would vote, and lead, as one node. This one
 // ends.
-func (s *Store) meetItself() {
+func (s *Store) detectDuplicateNode() {
 	const patience, longestPause = 10 * time.Second, 5 * time.Second
 	self, began, told := s.config.Cluster.self(), time.Now(), false
 	for attempt := 0; s.pause(backoff.Delay(attempt, 50*time.Millisecond, longestPause)); attempt++ {

@@ -1,0 +1,72 @@
+package sqldb
+
+import (
+	"sync"
+)
+
+// maxCached bounds the transactions that a node remembers.
+const maxCached = 100_000
+
+// recordCache is a write-through cache of transactions. If a group finds the cached revisions in the database, under
+// the rows' locks, it need not read the rest. A Java coordinator does not increment revisions, so nothing is cached
+// while one is present.
+type recordCache struct {
+	// foreign tells whether there is a Java coordinator.
+	foreign func() bool
+
+	mu      sync.Mutex
+	records map[string]*record
+}
+
+// lookup returns the cached records, and the XIDs that missed.
+func (m *recordCache) lookup(xids []string) (known map[string]*record, others []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	known = make(map[string]*record, len(xids))
+	for _, x := range xids {
+		if r := m.records[x]; r != nil {
+			known[x] = r
+		} else {
+			others = append(others, x)
+		}
+	}
+	return known, others
+}
+
+// put caches what a group has written.
+func (m *recordCache) put(g *group) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.foreign() {
+		return
+	}
+	for x, r := range g.after {
+		if r.Finished() || len(r.bare) > 0 {
+			delete(m.records, x)
+			continue
+		}
+		if len(m.records) >= maxCached {
+			for other := range m.records { // any: it is read again when it is needed
+				delete(m.records, other)
+				break
+			}
+		}
+		m.records[x] = r
+	}
+}
+
+// invalidate drops the transactions of a group that failed.
+func (m *recordCache) invalidate(g *group) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, b := range g.batches {
+		delete(m.records, b.XID)
+	}
+}
+
+// invalidateAll empties the cache when a Java coordinator appears.
+func (m *recordCache) invalidateAll() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clear(m.records)
+}

@@ -1,0 +1,98 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// errLockTimeout: another session has held a lock for longer than a statement waits.
+var errLockTimeout = errors.New("another session keeps rows of the store's tables locked; find it in information_schema.innodb_trx " +
+	"(MySQL, MariaDB) or pg_stat_activity (PostgreSQL), and end it")
+
+// lockTimeouts remembers the transactions whose last write timed out waiting for another session's locks. A blocked
+// transaction must not delay all others each time its client retries.
+type lockTimeouts struct {
+	mu    sync.Mutex
+	since map[string]time.Time
+}
+
+func newLockTimeouts() lockTimeouts { return lockTimeouts{since: make(map[string]time.Time)} }
+
+// maxLockTimeouts bounds what is remembered.
+const maxLockTimeouts = 10_000
+
+// stopAfterLockTimeout reports whether to stop retrying batches that timed out on a lock. A group stops, to be split. A
+// single Batch is remembered, and retried only while no others wait.
+func (s *Store) stopAfterLockTimeout(batches []*storage.Batch, others bool) bool {
+	if len(batches) > 1 {
+		return true
+	}
+	s.blocked.mu.Lock()
+	defer s.blocked.mu.Unlock()
+	if len(s.blocked.since) >= maxLockTimeouts { // most have ended, and nobody asks for them again
+		clear(s.blocked.since)
+	}
+	s.blocked.since[batches[0].XID] = time.Now()
+	return others || !s.queue.Idle()
+}
+
+// rejectStale fails the requests that have waited too long, and those of transactions that are still blocked. It
+// returns the others.
+func (s *Store) rejectStale(requests []request) []request {
+	var others []request
+	for _, r := range requests {
+		if waited := time.Since(r.since); waited > s.timeout {
+			r.done(fmt.Errorf("%w: the database is too slow: the request waited for %v and was not begun", storage.ErrUnavailable, waited.Round(time.Millisecond)))
+		} else if err := s.checkBlocked(r.batch.XID); err != nil {
+			r.done(err)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return others
+}
+
+// checkBlocked returns an error, without waiting, if the rows on which a transaction timed out are still locked.
+func (s *Store) checkBlocked(x string) error {
+	s.blocked.mu.Lock()
+	since, known := s.blocked.since[x]
+	s.blocked.mu.Unlock()
+	if !known {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), s.timeout/5)
+	defer cancel()
+	// A look that the database does not answer in time finds nothing new.
+	if err := s.lockNow(ctx, x); err != nil && (ctx.Err() != nil || s.dialect.failure(err) == lockTimedOut) {
+		return fmt.Errorf("%w: %s, for %v: %w", storage.ErrUnavailable, x, time.Since(since).Round(time.Second), errLockTimeout)
+	}
+	s.blocked.mu.Lock()
+	defer s.blocked.mu.Unlock()
+	delete(s.blocked.since, x)
+	return nil
+}
+
+// lockNow locks the rows of a transaction for a moment, or fails at once.
+func (s *Store) lockNow(ctx context.Context, x string) error {
+	tx, err := s.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = tx.Rollback() }() // it only reads
+	all := []*statement{in(s.dialect.statement("SELECT xid FROM qiao_global WHERE transaction_id IN "), append(idsOf([]string{x}), 0))}
+	for _, table := range []string{"global_table", "branch_table", "lock_table"} {
+		all = append(all, s.dialect.statement("SELECT xid FROM "+table+" WHERE xid=").param(x))
+	}
+	for _, st := range all {
+		if err := query(ctx, tx, st.add(" FOR UPDATE NOWAIT"), func(*sql.Rows) error { return nil }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package sqldb
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+)
+
+// retryingQuerier runs idempotent statements, such as reads, on the pool. If a connection breaks it retries on another,
+// as the writer does with its groups.
+type retryingQuerier struct{ s *Store }
+
+// QueryContext implements querier.
+func (a retryingQuerier) QueryContext(ctx context.Context, text string, args ...any) (*sql.Rows, error) {
+	return withRetry(ctx, a.s, func() (*sql.Rows, error) { return a.s.db.QueryContext(ctx, text, args...) })
+}
+
+// ExecContext implements querier.
+func (a retryingQuerier) ExecContext(ctx context.Context, text string, args ...any) (sql.Result, error) {
+	return withRetry(ctx, a.s, func() (sql.Result, error) { return a.s.db.ExecContext(ctx, text, args...) })
+}
+
+func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, error) {
+	for attempt := 1; ; attempt++ {
+		answer, err := ask()
+		if err == nil || ctx.Err() != nil || !s.shouldRetry(ctx, err, attempt) {
+			return answer, err
+		}
+	}
+}
+
+// shouldRetry reports whether a failed statement may succeed now: it conflicted with another, or only its connection
+// was lost.
+func (s *Store) shouldRetry(ctx context.Context, err error, attempt int) bool {
+	switch s.dialect.failure(err) {
+	case raced:
+		select {
+		case <-time.After(time.Duration(attempt) * time.Millisecond): // they finish first
+		case <-ctx.Done():
+		}
+		return attempt < maxAttempts
+	case elsewhere:
+		s.closeIdleConnections()
+		return attempt < lostAttempts
+	case otherFailure:
+		if attempt < lostAttempts {
+			s.discardBrokenConnections(ctx)
+			return true
+		}
+	}
+	return false
+}
+
+// inTransaction runs f in an SQL transaction, and retries if that was rolled back. After a commit with an unknown
+// outcome, f may see its own writes.
+func (s *Store) inTransaction(ctx context.Context, f func(*sql.Tx) error) error {
+	_, err := withRetry(ctx, s, func() (struct{}, error) {
+		tx, err := s.db.BeginTx(ctx, nil)
+		if err != nil {
+			return struct{}{}, err
+		}
+		defer func() { _ = tx.Rollback() }() // after a commit it does nothing
+		if err := f(tx); err != nil {
+			return struct{}{}, err
+		}
+		return struct{}{}, tx.Commit()
+	})
+	return err
+}
+
+// discardBrokenConnections pings until it finds a live connection, which the next statement gets. When one connection
+// breaks, others usually have too, because the database or a proxy restarted. Closing all would cost more than was
+// lost.
+func (s *Store) discardBrokenConnections(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, s.timeout/5)
+	defer cancel()
+	for range s.connections {
+		err := s.db.PingContext(ctx)
+		if !errors.Is(err, driver.ErrBadConn) && !errors.Is(err, mysql.ErrInvalidConn) { // the latter broke at this question
+			return // who asks next is told what is wrong, if anything is
+		}
+	}
+}
