@@ -130,7 +130,7 @@ var branchTypeNames = map[BranchType]string{
 // String is the name that Seata gives the value, or its number.
 func (v BranchType) String() string { return nameOf(branchTypeNames, v) }
 
-// ResultCode tells whether a request was carried out.
+// ResultCode reports whether a request was carried out.
 type ResultCode uint8
 
 // Values of ResultCode.

@@ -63,8 +63,8 @@ const (
 const (
 	// HeadAgain is on a failure, with the values of HeadStore: another node may lead.
 	HeadAgain = "qiao-again"
-	// HeadOperate is on a question for a transaction's status that carries an operator's
-	// action, and on its answer, empty or with the reason why the action was not carried out.
+	// HeadOperate is on a query for a transaction's status that carries an operator's action, and on its answer, empty
+	// or with the reason why the action was not carried out.
 	HeadOperate = "qiao-operate"
 	// HeadNote is on the registration of a branch that carries a note for the leader's store
 	// instead, and on its answer.
@@ -82,8 +82,8 @@ const (
 	HeadAddress = "qiao-address"
 	// HeadUnnamed is on the announcement of a resource manager that may serve resources that it does not name.
 	HeadUnnamed = "qiao-unnamed"
-	// HeadUndelivered says why an order has no answer, and HeadGone that it was not
-	// given because the client is gone.
+	// HeadUndelivered says why a phase-two request has no answer, and HeadGone that it was not sent because the client
+	// is gone.
 	HeadUndelivered = "qiao-undelivered"
 	HeadGone        = "qiao-gone"
 	// HeadClient is the client id and HeadGroup the service group of the client that

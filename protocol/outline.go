@@ -53,6 +53,6 @@ func ParseSagaOutline(data string) (o SagaOutline, ok bool) {
 	return o, true
 }
 
-// WholeSaga is the branch in the order that drives a saga. An order with another one also says that a person has done, or undone, the
-// step of that branch by hand. Seata's engines do not look at it: the step is repeated.
+// WholeSaga is the branch id in the phase-two request that drives a saga. A request with another one also says that a
+// person has done, or undone, the step of that branch by hand. Seata's engines do not look at it: the step is repeated.
 const WholeSaga = -1

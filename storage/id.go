@@ -23,7 +23,7 @@ func LaterID(a, b int64) int64 {
 	return b
 }
 
-// Ids begin at the milliseconds since idEpoch, each with room for 4096, and from then on only count.
+// Ids begin at the milliseconds since idEpoch, each with space for 4096, and from then on only count.
 const (
 	idsPerMilliBits = 12
 	idEpochMillis   = 1_588_435_200_000 // 2020-05-03T00:00:00+08:00

@@ -57,16 +57,16 @@ func RowKeys(resource, lockKey string) ([]RowKey, error) {
 	return c.keys, EachRow(lockKey, c.add)
 }
 
-// HasFewRows tells whether a lock key is so short that the rows which it names are within all limits.
+// HasFewRows reports whether a lock key is so short that the rows which it names are within all limits.
 func HasFewRows(resource, lockKey string) bool { return len(lockKey)+len(resource) < 4096 }
 
-// CheckRows tells whether RowKeys would take the lock key, without the keys.
+// CheckRows reports whether RowKeys would take the lock key, without the keys.
 func CheckRows(resource, lockKey string) error {
 	c := rowCollector{resource: resource}
 	return c.measure(lockKey)
 }
 
-// NamesRows tells whether a lock key names any row.
+// NamesRows reports whether a lock key names any row.
 func NamesRows(lockKey string) bool {
 	// The first row ends the search.
 	return EachRow(lockKey, func(string, string) error { return errRow }) == errRow
@@ -122,8 +122,8 @@ func cut(s string, separator byte) (before, after string, found bool) {
 	return s, "", false
 }
 
-// isBlank tells whether a text has nothing but white space. Nearly every key shows
-// with its first byte that it has more.
+// isBlank reports whether a text has nothing but white space. Nearly every key shows with its first byte that it has
+// more.
 func isBlank(s string) bool {
 	return s == "" || (s[0] <= ' ' || s[0] >= utf8.RuneSelf) && strings.TrimSpace(s) == ""
 }

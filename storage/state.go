@@ -67,10 +67,10 @@ type State struct {
 	Outcome protocol.GlobalStatus
 }
 
-// Exists tells whether there is, or was, such a transaction.
+// Exists reports whether there is, or was, such a transaction.
 func (s *State) Exists() bool { return s.Revision > 0 || s.Finished() }
 
-// Finished tells whether only the outcome is left.
+// Finished reports whether only the outcome is left.
 func (s *State) Finished() bool { return s.Outcome != protocol.StatusUnKnown }
 
 // Branch returns the branch with the id, or nil.
@@ -134,9 +134,9 @@ type Batch struct {
 // ComputedFrom has a store whose database may lose revisions notice that: see Contradicts. s must not be changed any more.
 func (b *Batch) ComputedFrom(s *State) { b.from = s }
 
-// Contradicts tells whether b was computed from another state than s, although both have one revision: a replica of a database that
-// takes over may lack the last steps, and others have come in their place. Such a Batch might end branches of which it does not know, or
-// give orders without what others have reported of them.
+// Contradicts reports whether b was computed from another state than s, although both have one revision: a replica of a
+// database that takes over may lack the last steps, and others have come in their place. Such a Batch might end
+// branches of which it does not know, or send phase-two requests without what others have reported of them.
 func (b *Batch) Contradicts(s *State) bool {
 	if b.from == nil || b.from.Revision != s.Revision {
 		return false

@@ -100,9 +100,8 @@ func TestThenIsBothBatchesInTurn(t *testing.T) {
 	})
 }
 
-// reorders tells whether the parts of b and next, put together, would take
-// effect in another order: what b releases or removes must not concern what
-// next adds.
+// reorders reports whether the parts of b and next, put together, would take effect in another order: what b releases
+// or removes must not concern what next adds.
 func reorders(b, next *Batch) bool {
 	return len(next.Add) > 0 && (b.UnlockAll || len(b.Unlock)+len(b.Remove) > 0)
 }

@@ -98,7 +98,7 @@ type Store interface {
 	// Apply is Submit for who waits for the outcome. When ctx ends first that is unknown.
 	Apply(ctx context.Context, b *Batch) error
 
-	// ReadsAtOnce tells whether Load and CheckLocks wait for no disk and no network.
+	// ReadsAtOnce reports whether Load and CheckLocks wait for no disk and no network.
 	ReadsAtOnce() bool
 
 	// CheckLocks answers *LockHeld when one of the rows belongs to a

@@ -186,7 +186,7 @@ func newLogoutCommand() *cobra.Command {
 	})
 }
 
-// isLoggedOut tells whether a server answers that it does not know who asks.
+// isLoggedOut reports whether a server answers that it does not know who asks.
 func isLoggedOut(err error) bool {
 	var failure *operator.Error
 	return errors.As(err, &failure) && failure.Code == operator.CodeLogin

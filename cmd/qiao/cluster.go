@@ -267,7 +267,7 @@ const (
 	toldEvery = 2 * time.Second
 )
 
-// await waits until a node, which is nil when it is gone, is as it should be, and tells how far it is.
+// await waits until a node, which is nil when it is gone, is as it should be, and reports how far it is.
 func (m *membership) await(ctx context.Context, name, otherwise string, done func(*operator.Member) bool) error {
 	if m.wait <= 0 {
 		return nil

@@ -135,7 +135,7 @@ const maxCell = 60
 // cell is a text for a column of a table.
 func cell(text string) string { return display.OrDash(display.Truncate(text, maxCell)) }
 
-// isGone tells whether a server knows no such transaction, and isUnavailable whether it may know that later.
+// isGone reports whether a server knows no such transaction, and isUnavailable whether it may know that later.
 func isGone(err error) bool        { return hasCode(err, operator.CodeNotFound) }
 func isUnavailable(err error) bool { return hasCode(err, operator.CodeUnavailable) }
 

@@ -150,7 +150,7 @@ func storePrefixes() string {
 	return strings.Join(all, " ")
 }
 
-// embedded tells whether the store is a directory.
+// embedded reports whether the store is a directory.
 func (p *storePlace) embedded() bool { return strings.EqualFold(p.cfg.StoreMode, "raft") }
 
 // name is the same for the same store, however it is named.

@@ -112,7 +112,7 @@ func printDetails(out io.Writer, d *operator.Details) {
 	}
 }
 
-// statesBegun tells how the states of a saga stand that have begun.
+// statesBegun reports how the states of a saga stand that have begun.
 func statesBegun(states []operator.SagaState) (all []string) {
 	for _, s := range states {
 		if s.Runs > 0 {
@@ -131,7 +131,7 @@ func visibleLines(text, between string) string {
 	return strings.Join(lines, between)
 }
 
-// in tells how far ahead a moment is.
+// in reports how far ahead a moment is.
 func in(at time.Time) string {
 	if left := time.Until(at); left > 0 {
 		return "in " + display.Duration(left)

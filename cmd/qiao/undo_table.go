@@ -139,7 +139,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// checkDatabase tells whether --driver and --dsn fit together; see also existingFile.
+// checkDatabase reports whether --driver and --dsn fit together; see also existingFile.
 func checkDatabase(driver, dsn string) error {
 	scheme, _, url := strings.Cut(dsn, "://")
 	switch {

@@ -45,8 +45,8 @@ func EachDamage(body []byte, f func(damaged []byte)) (calls int) {
 	return calls
 }
 
-// withinText tells whether the byte at i seems to be a character with others on both sides. The characters at the ends of a
-// text do not count: damage there can take in what follows, or what is before.
+// withinText reports whether the byte at i seems to be a character with others on both sides. The characters at the
+// ends of a text do not count: damage there can take in what follows, or what is before.
 func withinText(body []byte, i int) bool {
 	const near = 4
 	if i < near || i+near >= len(body) {

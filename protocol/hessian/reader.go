@@ -218,7 +218,7 @@ func (r *reader) define() {
 	r.classes = append(r.classes, d)
 }
 
-// known tells whether a class is a message's or an enumeration's.
+// known reports whether a class is a message's or an enumeration's.
 func (r *reader) known(class string) bool {
 	if newMessage(class, r.names) != nil {
 		return true

@@ -28,9 +28,8 @@ type call struct {
 	err      error
 }
 
-// Call sends a request and waits for its answer or for the end of ctx. head is
-// the frame's head map, or nil. The error is an *Error; its field Sent tells
-// whether the request may be repeated.
+// Call sends a request and waits for its answer or for the end of ctx. head is the frame's head map, or nil. The error
+// is an *Error; its field Sent reports whether the request may be repeated.
 func (c *Conn) Call(ctx context.Context, m protocol.Message, head map[string]string) (Response, error) {
 	if err := ctx.Err(); err != nil {
 		return Response{}, &Error{Op: "call", Type: m.TypeCode(), Err: err}
@@ -169,7 +168,7 @@ func (c *Conn) failPending() {
 	}
 }
 
-// failOverdue ends the asynchronous calls whose time is over, and tells whether others wait.
+// failOverdue ends the asynchronous calls whose time is over, and reports whether others wait.
 func (c *Conn) failOverdue(now time.Time) (others bool) {
 	var overdue []*call
 	c.mu.Lock()

@@ -47,8 +47,8 @@ type Options struct {
 	// Version is the frame version of what is sent before anything was received;
 	// after that the peer's first frame decides. Default: frame.V1.
 	Version byte
-	// IDsAfter is the number after which the ids of this side's own requests begin. A
-	// client of seata-go that answers an order loses its own request of the same id.
+	// IDsAfter is the number after which the ids of this side's own requests begin. A client of seata-go that answers a
+	// phase-two request loses its own request of the same id.
 	IDsAfter int32
 	// Stray, when not nil, gets the answers that no call of this connection waits for.
 	Stray func(id int32, r Response)

@@ -50,7 +50,7 @@ func (e *Error) Error() string {
 
 func (e *Error) Unwrap() error { return e.Err }
 
-// SafeToRetry tells whether err says that the message certainly did not leave.
+// SafeToRetry reports whether err says that the message certainly did not leave.
 func SafeToRetry(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && !e.Sent

@@ -46,8 +46,8 @@ func (c *Conn) readFrame0(r *bufio.Reader) error {
 	return unexpected(err)
 }
 
-// measure0 tells how long the frame is that b begins with, or, if that is not
-// enough of it, how many bytes it has at least.
+// measure0 reports how long the frame is that b begins with, or, if that is not enough of it, how many bytes it has at
+// least.
 func measure0(f *frame.Frame, b []byte) (n int, enough bool, err error) {
 	m, n, err := native.Next(protocol.TypeCode(f.TypeCode), b[frame.HeaderLen0:])
 	if err != nil {

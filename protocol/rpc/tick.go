@@ -70,9 +70,9 @@ func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 	}
 }
 
-// Silent returns a channel that is closed when the peer owes answers and has sent nothing for Options.AnswerIdle: its process
-// or its machine stands still, or is gone. A request may still be carried out, and its answer may still come. When something is
-// received, the peer is not silent any more, and there is another channel.
+// Silent returns a channel that is closed when the peer owes answers and has sent nothing for Options.AnswerIdle: its
+// process or its machine stalls, or is gone. A request may still be carried out, and its answer may still come. When
+// something is received, the peer is not silent any more, and there is another channel.
 func (c *Conn) Silent() <-chan struct{} { return c.silence.Load().begun }
 
 // idle watches a counter of bytes. Reading the clock here and not at every
@@ -82,7 +82,7 @@ type idle struct {
 	since time.Time
 }
 
-// elapsed returns how long the counter has stood still.
+// elapsed returns how long the counter has stalled.
 func (i *idle) elapsed(counter *atomic.Uint64, now time.Time) time.Duration {
 	if n := counter.Load(); n != i.count {
 		i.count, i.since = n, now

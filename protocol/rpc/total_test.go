@@ -190,7 +190,7 @@ func (r *bodyReader) decodeFrame(b []byte) (protocol.Message, codec.Names, error
 	return r.message(&f)
 }
 
-// typed tells whether err is one that a connection is closed with.
+// typed reports whether err is one that a connection is closed with.
 func typed(err error) bool {
 	for _, e := range []error{
 		frame.ErrMagic, frame.ErrVersion, frame.ErrLength, frame.ErrTooLarge, frame.ErrHead,

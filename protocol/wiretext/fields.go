@@ -66,7 +66,7 @@ func walk(v reflect.Value, yield func(string, reflect.Value) bool) bool {
 	return true
 }
 
-// isList tells whether the field holds messages.
+// isList reports whether the field holds messages.
 func isList(v reflect.Value) bool { return v.Type() == reflect.TypeFor[[]protocol.Message]() }
 
 // nameOfValue is the name that package protocol has for a value of one of its
@@ -104,7 +104,7 @@ func setByName(v reflect.Value, name string) error {
 	return fmt.Errorf("%q is none of %s, nor a number", name, strings.Join(valid, ", "))
 }
 
-// setNumber sets an integer of any size, and tells whether n fits.
+// setNumber sets an integer of any size, and reports whether n fits.
 func setNumber(v reflect.Value, n int64) bool {
 	if v.CanUint() {
 		if n < 0 || v.OverflowUint(uint64(n)) {

@@ -100,8 +100,7 @@ func (t *Translator) Encode(dst []byte, object []byte) ([]byte, error) {
 	return t.inspector.Append(dst, &o.header, o.message)
 }
 
-// saysTheSame tells whether an object's raw bytes are what its other members
-// say.
+// saysTheSame reports whether an object's raw bytes are what its other members say.
 func (t *Translator) saysTheSame(o *object) bool {
 	h, m, err := t.inspector.Decode(o.raw)
 	if err != nil {

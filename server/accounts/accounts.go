@@ -221,7 +221,7 @@ func withRetry(ctx context.Context, write func(context.Context) error) error {
 	return audit.Insist(ctx, lagStep, write)
 }
 
-// Protected tells whether people have to log in: there are accounts, or they log in elsewhere.
+// Protected reports whether people have to log in: there are accounts, or they log in elsewhere.
 func (a *Accounts) Protected(ctx context.Context) (bool, error) {
 	if a.cfg.SignOn {
 		return true, nil
@@ -332,7 +332,7 @@ func (a *Accounts) Remove(ctx context.Context, by By, name string, revision uint
 	return a.logChange(err, "an account was removed", "account", name, "by", by.Name)
 }
 
-// logChange writes to the log what was done.
+// logChange logs what was done.
 func (a *Accounts) logChange(err error, what string, about ...any) error {
 	if err == nil {
 		a.cfg.Logger.Info(what, about...)

@@ -71,7 +71,7 @@ func (h hasher) text(salt, sum string) string {
 // answer takes as long as for others.
 func (h hasher) dummyHash() string { return h.text(strings.Repeat("A", 22), strings.Repeat("A", 43)) }
 
-// matches tells whether a hash is of the password.
+// matches reports whether a hash is of the password.
 func (h hasher) matches(ctx context.Context, hash, password string) (bool, error) {
 	var version, memory, passes uint32
 	var threads uint8

@@ -22,7 +22,7 @@ type Person struct {
 	key string
 }
 
-// Local tells whether the person has an account here.
+// Local reports whether the person has an account here.
 func (p Person) Local() bool { return p.key != "" }
 
 // session is what the store keeps of one, under the digest of its secret.
@@ -82,7 +82,7 @@ func (a *Accounts) LoginElsewhere(ctx context.Context, name string, role operato
 	return a.open(ctx, session{Name: name, Role: role})
 }
 
-// check tells whose name and password these are. The account may have changed when it answers.
+// check reports whose name and password these are. The account may have changed when it answers.
 func (a *Accounts) check(ctx context.Context, name, password, from string) (known named, err error) {
 	known.name, err = nameOf(name)
 	if err != nil {
@@ -162,8 +162,8 @@ func (a *Accounts) end(ctx context.Context, v *view, kind, key string) error {
 	return nil
 }
 
-// Session tells whose session a secret opens. With active the person has just done something,
-// which keeps the session from ending.
+// Session reports whose session a secret opens. With active the person has just done something, which keeps the session
+// from ending.
 func (a *Accounts) Session(ctx context.Context, secret string, active bool) (Person, error) {
 	key := digest(secret)
 	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.sessions[key]; return there })

@@ -43,7 +43,7 @@ func (t token) public(key string) operator.Token {
 	return operator.Token{ID: key[:idLength], About: t.About, Name: t.Name, Role: t.Role, Made: time.Unix(t.Made, 0).UTC(), Ends: time.Unix(t.Ends, 0).UTC()}
 }
 
-// Token tells whose access token a secret is.
+// Token reports whose access token a secret is.
 func (a *Accounts) Token(ctx context.Context, secret string) (Person, error) {
 	key := digest(secret)
 	v, err := a.viewWith(ctx, func(v *view) bool { _, there := v.tokens[key]; return there })

@@ -42,8 +42,8 @@ func forwardCredentials(r *http.Request) {
 	}
 }
 
-// Admitted tells whether who makes a request has a role, and answers it if not. Where people need
-// not log in, everybody has.
+// Admitted reports whether who makes a request has a role, and answers it if not. Where people need not log in,
+// everybody has.
 func (s *Server) Admitted(w http.ResponseWriter, h *http.Request, needs operator.Role) bool {
 	if s.cfg.Accounts == nil {
 		return true
@@ -101,7 +101,7 @@ func bearer(h *http.Request) string {
 	return strings.TrimSpace(secret)
 }
 
-// authenticate tells who makes a request.
+// authenticate reports who makes a request.
 func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) {
 	if secret := bearer(h); secret != "" {
 		return s.cfg.Accounts.Token(h.Context(), secret)
@@ -113,7 +113,7 @@ func (s *Server) authenticate(h *http.Request) (who accounts.Person, err error) 
 	return s.cfg.Accounts.Session(h.Context(), own.Value, h.Method != http.MethodGet || h.Header.Get(headActive) != "")
 }
 
-// secure tells whether the browser asks with TLS, here or at a proxy.
+// secure reports whether the browser asks with TLS, here or at a proxy.
 func (s *Server) secure(h *http.Request) bool {
 	return s.cfg.Secure || h.Header.Get("X-Forwarded-Proto") == "https"
 }

@@ -37,7 +37,7 @@ func allow(r *http.Request, needs operator.Role) error {
 // proxyHeaders are headers that a proxy adds: the request comes from elsewhere.
 var proxyHeaders = []string{"Forwarded", "X-Forwarded-For", "X-Real-Ip", "Via"}
 
-// fromLoopback tells whether a request was made on this machine.
+// fromLoopback reports whether a request was made on this machine.
 func fromLoopback(r *http.Request) bool {
 	for _, name := range proxyHeaders {
 		if r.Header.Get(name) != "" {
@@ -56,8 +56,7 @@ func hostOf(address string) string {
 	return strings.Trim(address, "[]")
 }
 
-// isLoopback tells whether a host is this machine for every browser, whatever a name server
-// says.
+// isLoopback reports whether a host is this machine for every browser, whatever a name server says.
 func isLoopback(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return ip.Unmap().IsLoopback()
@@ -65,7 +64,7 @@ func isLoopback(host string) bool {
 	return strings.EqualFold(strings.TrimSuffix(host, "."), "localhost")
 }
 
-// sameOrigin tells whether a request comes from no web page, or from one of this server.
+// sameOrigin reports whether a request comes from no web page, or from one of this server.
 func sameOrigin(r *http.Request) bool {
 	switch r.Header.Get("Sec-Fetch-Site") {
 	case "", "none", "same-origin":
@@ -80,8 +79,7 @@ func sameOrigin(r *http.Request) bool {
 	return err == nil && (from.Scheme == "http" || from.Scheme == "https") && strings.EqualFold(from.Host, r.Host)
 }
 
-// isJSON tells whether a request says that its body is JSON, which a form of another web page
-// cannot.
+// isJSON reports whether a request says that its body is JSON, which a form of another web page cannot.
 func isJSON(r *http.Request) bool {
 	kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
 	return err == nil && kind == "application/json"

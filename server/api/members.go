@@ -55,7 +55,7 @@ func (s *Server) membersNow(ctx context.Context) ([]operator.Member, error) {
 
 const longestName = 64
 
-// refusal tells why a node's part cannot be changed so, or returns nil.
+// refusal reports why a node's part cannot be changed so, or returns nil.
 func refusal(all []operator.Member, name string, a *operator.MemberAction) error {
 	i := slices.IndexFunc(all, func(m operator.Member) bool { return m.Name == name })
 	if a.Kind == operator.AddNode {
@@ -77,7 +77,7 @@ func refusal(all []operator.Member, name string, a *operator.MemberAction) error
 	return bad("give add-node, remove-node or pass-lead", fmt.Sprintf("there is no action %.80q here", string(a.Kind)))
 }
 
-// refuseNew tells why a node cannot be added; known is its place among all, or negative.
+// refuseNew reports why a node cannot be added; known is its place among all, or negative.
 func refuseNew(all []operator.Member, known int, name, address string) error {
 	strange := func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '.' && r != '-' && r != '_'

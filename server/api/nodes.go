@@ -13,19 +13,19 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// Cluster tells who leads a cluster of which this server is a node.
+// Cluster reports who leads a cluster of which this server is a node.
 type Cluster interface {
-	// Leads tells whether this node does.
+	// Leads reports whether this node does.
 	Leads() bool
 	// Leader is the address of the node that does, or empty.
 	Leader() string
-	// Members tells how all nodes stand. Only the leader knows.
+	// Members reports how all nodes stand. Only the leader knows.
 	Members(ctx context.Context) ([]operator.Member, error)
 	// Change has the cluster do what was found to be possible with a node; from is where the request comes from.
 	Change(ctx context.Context, name string, a operator.MemberAction, from string) error
 }
 
-// headAsked marks the questions of one node to another, which answers them for itself.
+// headAsked marks the requests of one node to another, which answers them for itself.
 const headAsked = "Qiao-Asked-By"
 
 const (
@@ -61,7 +61,7 @@ func (c *peerClient) client(node string) *operator.Client {
 	return &operator.Client{Server: node, HTTP: &http.Client{Transport: c, Timeout: c.timeout}}
 }
 
-// askLeader passes a question on to the leader of the cluster, and its answer back.
+// askLeader passes a request on to the leader of the cluster, and its answer back.
 func (s *Server) askLeader(w http.ResponseWriter, h *http.Request) {
 	const again = "ask again; if it lasts, start nodes until more than half of all are connected"
 	leader := s.cfg.Cluster.Leader()
@@ -117,8 +117,8 @@ func gather[T any](ctx context.Context, s *Server, q *request, ask func(context.
 	return parts
 }
 
-// needsPeerDiagnostics tells whether other nodes know of transactions that wait, and this one does
-// not: in a cluster with a leader that one knows all.
+// needsPeerDiagnostics reports whether other nodes know of transactions that wait, and this one does not: in a cluster
+// with a leader that one knows all.
 func (s *Server) needsPeerDiagnostics() bool { return s.cfg.Cluster == nil }
 
 // waitsOf lists who waits for the rows of a transaction, or with an empty XID of all.

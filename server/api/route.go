@@ -115,7 +115,7 @@ func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
 	return q, nil
 }
 
-// check tells what is wrong with a parameter, or nil.
+// check reports what is wrong with a parameter, or nil.
 func (r *route) check(name string, all []string) error {
 	i := slices.IndexFunc(r.parameters, func(p parameter) bool { return p.name == name })
 	if i < 0 {
@@ -183,7 +183,7 @@ func readBody(w http.ResponseWriter, h *http.Request, into any) error {
 	return nil
 }
 
-// matches tells whether a URL's path is that of the route.
+// matches reports whether a URL's path is that of the route.
 func (r *route) matches(path string) bool {
 	want, have := strings.Split(Prefix+r.path, "/"), strings.Split(path, "/")
 	if len(want) != len(have) {

@@ -35,8 +35,8 @@ func sagasOf(state *storage.State) (sagas []operator.Saga) {
 	return sagas
 }
 
-// over tells whether the saga around a machine has gone on after it. The state that runs a machine is called like it, in code, or
-// has begun just before it.
+// over reports whether the saga around a machine has gone on after it. The state that runs a machine is called like it,
+// in code, or has begun just before it.
 func over(around []operator.Saga, name, before string) bool {
 	passed := false
 	for _, saga := range around {

@@ -280,7 +280,7 @@ func (s *Server) seataLocks(ctx context.Context, v url.Values) (any, error) {
 	})
 }
 
-// seataHolds tells whether a branch holds locks.
+// seataHolds reports whether a branch holds locks.
 func (s *Server) seataHolds(ctx context.Context, v url.Values) (any, error) {
 	state, err := s.load(ctx, &request{xid: v.Get("xid")})
 	if err != nil {

@@ -54,7 +54,7 @@ type Config struct {
 	Secure bool
 	// Settings tells the server's, without secrets; nil: they are not known.
 	Settings func() []operator.Setting
-	// Ready answers why clients had better use another server, or nil.
+	// Ready reports why clients had better use another server, or nil.
 	Ready func() error
 	// Warnings are what somebody has to do at this server before it is too late; nil: nothing is watched.
 	Warnings func() []operator.Warning
@@ -136,7 +136,7 @@ func (s *Server) serve(w http.ResponseWriter, h *http.Request, r *route) {
 	s.write(w, http.StatusOK, answer)
 }
 
-// follows tells whether another node of the cluster leads, or none does.
+// follows reports whether another node of the cluster leads, or none does.
 func (s *Server) follows() bool { return s.cfg.Cluster != nil && !s.cfg.Cluster.Leads() }
 
 // unknown answers requests for paths and methods that do not exist.

@@ -137,8 +137,7 @@ func (f *filter) selects(s *storage.State) bool {
 		(f.resource == "" || slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return sameResource(f.resource, b.ResourceID) }))
 }
 
-// sameResource tells whether somebody who has seen a resource's id, perhaps without its
-// credentials, means it.
+// sameResource reports whether somebody who has seen a resource's id, perhaps without its credentials, means it.
 func sameResource(asked, id string) bool {
 	return asked == id || asked == protocol.HideCredentials(id)
 }
@@ -370,7 +369,7 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 	return shown
 }
 
-// connected tells whether a client is connected that would get an order to the branch.
+// connected reports whether a client is connected that would get a phase-two request to the branch.
 func (s *Server) connected(state *storage.State, b *storage.Branch) bool {
 	return s.cfg.Peers.Serves(txn.Receiver(state, b))
 }

@@ -148,7 +148,7 @@ func check(file *os.File, progress func(done, total int64)) (head Head, content 
 	return head, io.NewSectionReader(file, at, end-at), nil
 }
 
-// counted tells how much was read of a file.
+// counted reports how much was read of a file.
 type counted struct {
 	*io.SectionReader
 	total    int64

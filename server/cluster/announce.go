@@ -25,8 +25,8 @@ const (
 	announceMax = 500
 )
 
-// announcer tells the far end of one link which resource managers are connected
-// here, and takes its orders to them.
+// announcer tells the far end of one link which resource managers are connected here, and takes its phase-two requests
+// to them.
 type announcer struct {
 	mesh *Mesh
 
@@ -106,8 +106,8 @@ func headOf(rm peers.LocalRM) map[string]string {
 	return head
 }
 
-// diff notes how a resource manager is now and returns what the far end has to be
-// told of it. From then on the far end's orders are for what was noted.
+// diff notes how a resource manager is now and returns what the far end has to be told of it. From then on the far
+// end's phase-two requests are for what was noted.
 func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -149,8 +149,8 @@ func difference(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { _, ok := known[s]; return ok })
 }
 
-// relayPhaseTwo hands an order of the far end to the resource manager it names. It runs on
-// the link's reader and does not block.
+// relayPhaseTwo hands a phase-two request of the far end to the resource manager it names. It runs on the link's reader
+// and does not block.
 func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	undelivered := noOutcome(r.Message)
 	number, err := channelOf(r.Head)
@@ -198,7 +198,7 @@ func undeliveredHead(err error) map[string]string {
 	return map[string]string{protocol.HeadUndelivered: why}
 }
 
-// noOutcome is the body that goes with protocol.HeadUndelivered, or nil for what is no order.
+// noOutcome is the body that goes with protocol.HeadUndelivered, or nil for what is no phase-two request.
 func noOutcome(order protocol.Message) protocol.Message {
 	none := func(o *protocol.BranchOrder) protocol.BranchOutcome {
 		return protocol.BranchOutcome{

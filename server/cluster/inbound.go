@@ -32,7 +32,7 @@ type Guest struct {
 	channels map[uint64]*peers.Channel
 }
 
-// IsNode tells whether a registration opens a link.
+// IsNode reports whether a registration opens a link.
 func IsNode(head map[string]string) bool {
 	_, ok := head[protocol.HeadNode]
 	return ok
@@ -213,7 +213,7 @@ func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
 	}, nil)
 }
 
-// remoteRoute is how orders get to a resource manager of another node.
+// remoteRoute is how phase-two requests get to a resource manager of another node.
 type remoteRoute struct {
 	guest *Guest
 	head  map[string]string

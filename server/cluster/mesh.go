@@ -41,8 +41,8 @@ type Config struct {
 	Logger   *slog.Logger
 	// Dial connects to another node; nil is over TCP without TLS.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// AnswerTimeout is how long a resource manager has for an order of another node
-	// (15 s), ForwardTimeout how long another node has for a request (30 s).
+	// AnswerTimeout is how long a resource manager has for a phase-two request of another node (15 s), ForwardTimeout
+	// how long another node has for a request (30 s).
 	AnswerTimeout, ForwardTimeout time.Duration
 	// PollEvery is how often Nodes is asked (200 ms).
 	PollEvery time.Duration
@@ -70,8 +70,8 @@ type Stats struct {
 	// Nodes are the other nodes listed now, Links those of them that this one has a
 	// link to, Guests those that have one to this.
 	Nodes, Links, Guests int
-	// Relayed are orders of this node that left through another, Carried those of
-	// other nodes given to a client here.
+	// Relayed are phase-two requests of this node that left through another, Carried those of other nodes given to a
+	// client here.
 	Relayed, Carried uint64
 	// Forwarded are requests sent to another node, Taken those that others sent.
 	Forwarded, Taken uint64

@@ -151,7 +151,7 @@ func (c Config) Adopt(next Config) Config {
 // ownPrefix begins our own keys in a centre, where Seata's are, too.
 const ownPrefix = "qiao."
 
-// ForServer tells whether a key in a configuration centre may set something in a server.
+// ForServer reports whether a key in a configuration centre may set something in a server.
 func ForServer(key string) bool {
 	return strings.HasPrefix(centre.Plain(key), ownPrefix) || centre.Find(key).Server != ""
 }

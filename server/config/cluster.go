@@ -144,8 +144,8 @@ func (c *Cluster) self(nodes []ClusterNode, cards func() ([]net.Addr, error)) (C
 	return here[0], nil
 }
 
-// isHere tells whether a host:port is of this machine, as far as the address says:
-// what a name stands for is the network's to tell, and may change.
+// isHere reports whether a host:port is of this machine, as far as the address says: what a name stands for is the
+// network's to tell, and may change.
 func isHere(address string, cards []net.Addr) bool {
 	at, err := netip.ParseAddrPort(address)
 	if err != nil {

@@ -106,7 +106,7 @@ type Config struct {
 	// NamingServer says where Seata's naming servers are, for "seata".
 	NamingServer NamingServer
 
-	// AnswerTimeout is how long a resource manager has for a phase-two order.
+	// AnswerTimeout is how long a resource manager has for a phase-two request.
 	AnswerTimeout time.Duration
 	// RetryAfter is the wait after the first failed round of phase two; it
 	// doubles with every further one up to RetryMax.

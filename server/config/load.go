@@ -142,7 +142,8 @@ func (l *Loaded) takeEnvironment(env map[string]string, settings []Setting) erro
 // portOfService is a part of the names of variables that describe a port of a service of Kubernetes.
 var portOfService = regexp.MustCompile(`_PORT_\d+_(TCP|UDP|SCTP)`)
 
-// ofKubernetes tells whether Kubernetes has set a variable: every pod has some for each service, and one of ours is named qiao.
+// ofKubernetes reports whether Kubernetes has set a variable: every pod has some for each service, and one of ours is
+// named qiao.
 func ofKubernetes(name, value string) bool {
 	return strings.HasSuffix(name, "_SERVICE_HOST") || strings.Contains(name, "_SERVICE_PORT") || portOfService.MatchString(name) ||
 		strings.HasSuffix(name, "_PORT") && strings.Contains(value, "://")
@@ -194,6 +195,5 @@ func (l *Loaded) readFile(path string, settings []Setting) error {
 	return l.applyFile(path, content, settings)
 }
 
-// Origin tells who set a key: "default", or the place in a file, the environment variable or
-// the flag.
+// Origin reports who set a key: "default", or the place in a file, the environment variable or the flag.
 func (l *Loaded) Origin(key string) string { return cmp.Or(l.origin[key], "default") }

@@ -21,7 +21,7 @@ type TLS struct {
 	PlainFrom string
 }
 
-// On tells whether the server speaks TLS.
+// On reports whether the server speaks TLS.
 func (t *TLS) On() bool { return t.CertFile != "" }
 
 // Plain reads PlainFrom.

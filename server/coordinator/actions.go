@@ -14,8 +14,8 @@ import (
 // maxOffers caps the branches that are offered to be resolved.
 const maxOffers = 20
 
-// Offers lists the actions that an operator may take on a transaction at now, in Unix milliseconds.
-// connected tells whether a client is connected that would get an order to a branch.
+// Offers lists the actions that an operator may take on a transaction at now, in Unix milliseconds. connected reports
+// whether a client is connected that would get a phase-two request to a branch.
 func Offers(s *storage.State, now int64, connected func(*storage.Branch) bool) []operator.Offer {
 	offers := []operator.Offer{}
 	for _, kind := range []operator.Kind{operator.Retry, operator.Resume, operator.Stop, operator.Rollback} {
@@ -41,8 +41,8 @@ func Offers(s *storage.State, now int64, connected func(*storage.Branch) bool) [
 	return offers
 }
 
-// unresolved are the branches that have not done as they were ordered. Of a saga that is the step that has failed last, and not one of a
-// saga inside it: its engine knows only the outer one by the transaction.
+// unresolved are the branches that have not done as requested. Of a saga that is the step that has failed last, and not
+// one of a saga inside it: its engine knows only the outer one by the transaction.
 func unresolved(s *storage.State) (branches []int64) {
 	for _, p := range txn.Problems(s) {
 		branches = append(branches, p.Branch)
@@ -61,7 +61,7 @@ func machineOf(step *storage.Branch) string {
 	return name
 }
 
-// stepFails tells whether a branch is a step of a saga that has not been done, or undone, as decided.
+// stepFails reports whether a branch is a step of a saga that has not been done, or undone, as decided.
 func stepFails(s *storage.State, b *storage.Branch) bool {
 	failed := protocol.BranchPhaseTwoRollbackFailedRetryable
 	if txn.Commits(s) {
@@ -117,7 +117,7 @@ func beforeRetry(s *storage.State) string {
 	return ""
 }
 
-// verifiedByService tells whether the service itself looks if a branch is put right, for which it has to be
+// verifiedByService reports whether the service itself looks if a branch is put right, for which it has to be
 // connected.
 func verifiedByService(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !txn.Commits(s)

@@ -17,12 +17,11 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Dispatcher carries orders to resource managers.
+// Dispatcher carries phase-two requests to resource managers.
 type Dispatcher interface {
-	// Send gives an order to a channel of the resource, in Seata's order of
-	// fallback from the client that registered the branch. done is called once,
-	// from any goroutine, with the answer or with the error that there was none
-	// within timeout. Send does not block.
+	// Send sends a phase-two request to a channel of the resource, in Seata's order of fallback from the client that
+	// registered the branch. done is called once, from any goroutine, with the answer or with the error that there was
+	// none within timeout. Send does not block.
 	Send(resourceID, clientID string, anyApplication bool, order protocol.Message,
 		timeout time.Duration, done func(protocol.Message, error))
 }
@@ -35,9 +34,8 @@ type Config struct {
 	// transaction stands as it was left here. With other nodes on the store each
 	// answer that changes nothing is preceded by a Load.
 	Sole bool
-	// Leads: the store is that of one leadership. While it lasts nobody else decides, or
-	// gives orders. The failures of requests that are worth asking again, here or at
-	// another node, carry protocol.HeadAgain.
+	// Leads: the store is that of one leadership. While it lasts nobody else decides, or sends phase-two requests. The
+	// failures of requests that are worth asking again, here or at another node, carry protocol.HeadAgain.
 	Leads bool
 	// Address is host:port, the first part of the XIDs begun here.
 	Address string
@@ -59,14 +57,13 @@ type Config struct {
 	Spawn func(func())
 	// PollEvery is the period of the due-loop (100 ms).
 	PollEvery time.Duration
-	// AnswerTimeout is how long a resource manager has for an order (15 s).
+	// AnswerTimeout is how long a resource manager has for a phase-two request (15 s).
 	AnswerTimeout time.Duration
 	// CallerTimeout is how long a caller waits for the first round of phase
 	// two before it is told how things stand (25 s).
 	CallerTimeout time.Duration
-	// OrdersInFlight caps the orders that one client's resource has not
-	// answered (1024), OrdersQueued those that wait for one of these places
-	// (65 536); an order beyond is given again later.
+	// OrdersInFlight caps the phase-two requests that one client's resource has not answered (1024), OrdersQueued those
+	// that wait for one of these places (65 536); a request beyond is sent again later.
 	OrdersInFlight, OrdersQueued int
 }
 
@@ -204,7 +201,7 @@ func (c *Coordinator) Drain(ctx context.Context) error {
 	return nil
 }
 
-// errStopped answers what comes too late.
+// errStopped reports what comes too late.
 var errStopped = errors.New("this coordinator has stopped; ask again: another node, or this one after its restart")
 
 // errDecided answers those who wait for phase two and cannot be told how it goes. Unlike errStopped it does not say that nothing was done.

@@ -51,7 +51,7 @@ func (w *waits) list() (away []operator.Away, xids []string) {
 		shown, first := protocol.HideCredentials(resource), slices.Min(slices.Collect(maps.Keys(of.xids)))
 		application, _, _ := strings.Cut(of.xids[first].client, ":") // application:ip:port
 		if application == "" && strings.Contains(resource, "#") {
-			// Any engine of application#group takes the orders of a saga.
+			// Any engine of application#group takes the phase-two requests of a saga.
 			application, _, _ = strings.Cut(resource, "#")
 		}
 		away = append(away, operator.Away{

@@ -93,11 +93,10 @@ func (c *Coordinator) tryAgain(xids []string) {
 	d.forced = append(d.forced, xids...)
 }
 
-// Resume has every transaction in phase two tried again: nobody else knows
-// which orders a stopped node had given. With other nodes on the store that is
-// what this one began in an earlier life: the orders of the others may be under
-// way, and what a dead one left comes with its due time. A leader has the store to
-// itself: it resumes all, and does not wait for times that another clock has set.
+// Resume has every transaction in phase two tried again: nobody else knows which requests a stopped node had sent. With
+// other nodes on the store that is what this one began in an earlier life: the requests of the others may be under way,
+// and what a dead one left comes with its due time. A leader has the store to itself: it resumes all, and does not wait
+// for times that another clock has set.
 func (c *Coordinator) Resume(ctx context.Context) error {
 	d := &c.due
 	found := 0

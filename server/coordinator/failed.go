@@ -58,7 +58,7 @@ func UnderWay(qiao bool, m protocol.Message, s protocol.GlobalStatus) (protocol.
 	return nil, nil
 }
 
-// IsRequest tells whether a message is a request that a Coordinator carries out.
+// IsRequest reports whether a message is a request that a Coordinator carries out.
 func IsRequest(m protocol.Message) bool {
 	switch m.(type) {
 	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalStatusRequest,
@@ -68,9 +68,8 @@ func IsRequest(m protocol.Message) bool {
 	return false
 }
 
-// Repeatable tells whether a request may be asked again when it is not known whether
-// it was carried out: a begin that was leaves a transaction that times out, and a
-// registration is known by its protocol.HeadRequest.
+// Repeatable reports whether a request may be asked again when it is not known whether it was carried out: a begin that
+// was leaves a transaction that times out, and a registration is known by its protocol.HeadRequest.
 func Repeatable(m protocol.Message, head map[string]string) bool {
 	if _, registers := m.(*protocol.BranchRegister); registers {
 		return head[protocol.HeadRequest] != ""

@@ -329,8 +329,7 @@ func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 	q.reply(&protocol.GlobalLockQueryResult{TxResult: result, Lockable: false}, holder(q.qiao, held, deadlock))
 }
 
-// tableQuery tells whether other transactions hold any row of the tables that the lock key
-// names.
+// tableQuery reports whether other transactions hold any row of the tables that the lock key names.
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
 	var tables []string
 	for group := range strings.SplitSeq(m.LockKey, ";") {

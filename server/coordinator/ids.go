@@ -53,7 +53,8 @@ func (g *ids) next() int64 {
 	return worker<<storage.SequenceBits | n
 }
 
-// reserved tells whether id may leave the node although nothing is stored under it, and sees to it that the ids after it may.
+// reserved reports whether id may leave the node although nothing is stored under it, and sees to it that the ids after
+// it may.
 func (c *Coordinator) reserved(id int64) bool {
 	g, sequence := c.ids, id&sequenceMask
 	reserved := g.reserved.Load()

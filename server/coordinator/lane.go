@@ -117,8 +117,8 @@ func (l *lane) pick() {
 	r := &l.run
 	clear(r.calls)
 	r.calls, l.queue = l.queue, r.calls[:0]
-	// They may have come after this service's last Batch: this process may have
-	// stood still in between, and another node acted.
+	// They may have come after this service's last Batch: this process may have stalled in between, and another node
+	// acted.
 	r.remembered = r.state != nil
 }
 
@@ -255,7 +255,7 @@ func (l *lane) ended(e txn.Ended) {
 	l.settle(e.Status) // last: whoever is told that it has failed asks for what waits for an operator
 }
 
-// busy tells whether a request is under way.
+// busy reports whether a request is under way.
 func (c *Coordinator) busy() bool {
 	if c.locks.some.Load() > 0 {
 		return true

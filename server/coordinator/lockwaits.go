@@ -113,7 +113,7 @@ func (r *lockRequest) start() {
 	try(next)
 }
 
-// obstructs tells whether the holder of a lock rolls back, and may need what the caller has locked.
+// obstructs reports whether the holder of a lock rolls back, and may need what the caller has locked.
 func (r *lockRequest) obstructs(held *storage.LockHeld) bool {
 	return r.holds && txn.RollingBack(held.Holder.Status)
 }
@@ -282,7 +282,7 @@ func (w *lockWaits) close() {
 	w.expire(math.MaxInt64)
 }
 
-// frees tells whether a Batch releases locks.
+// frees reports whether a Batch releases locks.
 func frees(b *storage.Batch) bool {
 	return b != nil && (b.UnlockAll || len(b.Unlock) > 0 || len(b.Remove) > 0 || b.Finish != nil)
 }

@@ -17,9 +17,8 @@ var asks = map[operator.Kind]txn.Ask{
 	operator.Rollback: txn.AskRollback, operator.Resolve: txn.AskResolve,
 }
 
-// Operate does to a transaction what a person asks for, who does so from an address, and waits
-// for the outcome: with orders to give, for the answers of their first round. An error is an
-// *operator.Error, or the store's.
+// Operate does to a transaction what a person asks for, who does so from an address, and waits for the outcome: with
+// phase-two requests to send, for the answers of their first round. An error is an *operator.Error, or the store's.
 func (c *Coordinator) Operate(ctx context.Context, x string, a operator.Action, from string) error {
 	return awaitAct(ctx, func(done func(error)) { c.Act(x, a, from, done) })
 }
@@ -112,13 +111,13 @@ func refusalOf(r *txn.Refusal) error {
 	return &operator.Error{Code: code, Message: r.Message, Remedy: r.Remedy}
 }
 
-// Reacher is a Dispatcher that knows who would get an order.
+// Reacher is a Dispatcher that knows who would get a phase-two request.
 type Reacher interface {
-	// Serves tells whether a client is connected that Send would give an order to.
+	// Serves reports whether a client is connected that Send would send a phase-two request to.
 	Serves(resourceID, clientID string, anyApplication bool) bool
 }
 
-// reaches tells whether a process may carry out an order to the branch.
+// reaches reports whether a process may carry out a phase-two request to the branch.
 func (c *Coordinator) reaches(ctx context.Context, x string, branch int64) (bool, error) {
 	s, err := c.cfg.Store.Load(ctx, x)
 	if err != nil {
@@ -128,14 +127,14 @@ func (c *Coordinator) reaches(ctx context.Context, x string, branch int64) (bool
 	return b != nil && c.served(&s, b), nil
 }
 
-// served tells whether a process is connected that an order to the branch would go to.
+// served reports whether a process is connected that a phase-two request to the branch would go to.
 func (c *Coordinator) served(s *storage.State, b *storage.Branch) bool {
 	connected, knows := c.cfg.Dispatcher.(Reacher)
 	return !knows || connected.Serves(txn.Receiver(s, b))
 }
 
-// checkResolved tells why a branch that a person has put right is still there, if it is: its
-// participant does not find it put right, or has not answered since the action began.
+// checkResolved reports why a branch that a person has put right is still there, if it is: its participant does not
+// find it put right, or has not answered since the action began.
 func (c *Coordinator) checkResolved(ctx context.Context, x string, branch, began int64) error {
 	s, err := c.cfg.Store.Load(ctx, x)
 	if err != nil {

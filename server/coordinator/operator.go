@@ -33,7 +33,7 @@ const (
 	checkParkedMax   = 100
 )
 
-// found notes a transaction of the store if it waits for an operator, and tells whether it does.
+// found notes a transaction of the store if it waits for an operator, and reports whether it does.
 func (p *parked) found(s *storage.State) bool {
 	if !txn.Parked(s) {
 		return false
@@ -136,8 +136,7 @@ func (c *Coordinator) inherit() {
 	})
 }
 
-// logParked writes to the log that transactions wait for an operator, and that none does
-// any more.
+// logParked logs that transactions wait for an operator, and that none does any more.
 func (c *Coordinator) logParked(now time.Time) {
 	p := &c.parked
 	p.mu.Lock()

@@ -12,7 +12,7 @@ import (
 // that there is no such transaction. That must stay true: a begin that is under way is found by all who ask here, and its id
 // is reserved, so that no other transaction can ever have it.
 
-// presume has a transaction begin whose begin is under way, if it has nothing to lose, and tells whether it did.
+// presume has a transaction begin whose begin is under way, if it has nothing to lose, and reports whether it did.
 func (l *lane) presume() bool {
 	r := &l.run
 	next := r.folded.next

@@ -9,20 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// errQueueFull and errQueuedTooLong keep an order from being sent. The
-// transaction's next round gives it again.
+// errQueueFull and errQueuedTooLong keep a phase-two request from being sent. The transaction's next round sends it
+// again.
 var (
 	errQueueFull     = errors.New("too many orders wait for this resource manager")
 	errQueuedTooLong = errors.New("the resource manager did not get to this order in time")
 )
 
-// phaseTwoQueues keeps a slow resource manager's orders from those of others: each
-// resource of each client has a queue of its own, with a bounded number of
-// orders in flight.
+// phaseTwoQueues keeps a slow resource manager's phase-two requests from those of others: each resource of each client
+// has a queue of its own, with a bounded number of requests in flight.
 type phaseTwoQueues struct {
 	cfg Config
 	mu  sync.Mutex
-	// queues holds those with orders in flight.
+	// queues holds those with phase-two requests in flight.
 	queues map[queueKey]*orderQueue
 }
 
@@ -34,7 +33,7 @@ type orderQueue struct {
 	waiting  []queuedRequest
 }
 
-// queuedRequest is an order with the round that its answer belongs to.
+// queuedRequest is a phase-two request with the round that its answer belongs to.
 type queuedRequest struct {
 	order *txn.Order
 	round *round
@@ -47,8 +46,7 @@ func (q *phaseTwoQueues) init(cfg Config) {
 	q.queues = make(map[queueKey]*orderQueue)
 }
 
-// send gives the order now, or when earlier ones have been answered. The round is
-// told the answer once.
+// send sends the phase-two request now, or when earlier ones have been answered. The round is told the answer once.
 func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	key := queueKey{o.ResourceID, o.ClientID}
 	q.mu.Lock()
@@ -73,7 +71,7 @@ func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 	}
 }
 
-// dispatch hands an order that has its place to the dispatcher.
+// dispatch hands a phase-two request that has its place to the dispatcher.
 func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 	o, r := order.order, order.round
 	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.AnyApplication, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
@@ -83,7 +81,7 @@ func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 		})
 }
 
-// release hands the place of an answered order to the next that still counts.
+// release hands the place of an answered phase-two request to the next that still counts.
 func (q *phaseTwoQueues) release(oq *orderQueue) {
 	q.mu.Lock()
 	if len(oq.waiting) == 0 {
@@ -114,21 +112,21 @@ func (q *phaseTwoQueues) release(oq *orderQueue) {
 	}
 }
 
-// releaseSlot gives up a place that no order waits for. The caller holds mu.
+// releaseSlot gives up a place that no phase-two request waits for. The caller holds mu.
 func (q *phaseTwoQueues) releaseSlot(oq *orderQueue) {
 	if oq.inFlight--; oq.inFlight == 0 {
 		delete(q.queues, oq.key)
 	}
 }
 
-// maxQueueTime is how long an order may wait so that its answer still comes before
-// the due-loop gives it again.
+// maxQueueTime is how long a phase-two request may wait so that its answer still comes before the due-loop sends it
+// again.
 func (q *phaseTwoQueues) maxQueueTime() time.Duration {
 	round := time.Duration(q.cfg.Current.Load().AnswerMillis) * time.Millisecond
 	return max(round-q.cfg.AnswerTimeout-time.Second, time.Second)
 }
 
-// waiting counts the orders that are queued, not in flight.
+// waiting counts the phase-two requests that are queued, not in flight.
 func (q *phaseTwoQueues) waiting() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -8,9 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// round gathers the answers to the orders of one Send, so that one Batch can
-// record them all. Nobody waits for that Batch: a lost answer is asked for
-// again.
+// round gathers the answers to the phase-two requests of one Send, so that one Batch can record them all. Nobody waits
+// for that Batch: a lost answer is asked for again.
 type round struct {
 	c   *Coordinator
 	xid string
@@ -20,7 +19,7 @@ type round struct {
 	answers     txn.Answers
 }
 
-// dispatch gives the orders of a Send, and returns the event that will bring their answers.
+// dispatch sends the phase-two requests of a Send, and returns the event that will bring their answers.
 func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 	r := &round{c: c, xid: x, outstanding: len(s.Orders), answers: txn.Answers{Rollback: s.Rollback, Answers: make([]txn.Answer, 0, len(s.Orders))}}
 	c.stats.orders.Add(uint64(len(s.Orders)))
@@ -31,7 +30,7 @@ func (c *Coordinator) dispatch(x string, s txn.Send) txn.Event {
 	return &r.answers
 }
 
-// end takes what came back for an order.
+// end takes what came back for a phase-two request.
 func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	a, c := classifyResponse(o, r.answers.Rollback, m, err), r.c
 	if isDone(a.Status) {
@@ -45,7 +44,7 @@ func (r *round) end(o *txn.Order, m protocol.Message, err error) {
 	r.answered(a)
 }
 
-// isDone tells whether a resource manager has done what it was told, or never will.
+// isDone reports whether a resource manager has done what it was told, or never will.
 func isDone(s protocol.BranchStatus) bool {
 	switch s {
 	case protocol.BranchPhaseTwoCommitted, protocol.BranchPhaseTwoRollbacked,
@@ -72,8 +71,8 @@ func (r *round) onReply(_ txn.Reply, err error) {
 	}
 }
 
-// classifyResponse reads what came back for an order. Whatever is not its answer counts as
-// none, with the reason.
+// classifyResponse reads what came back for a phase-two request. Whatever is not its answer counts as none, with the
+// reason.
 func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error) txn.Answer {
 	a := txn.Answer{BranchID: o.BranchID}
 	if err != nil {
@@ -105,9 +104,9 @@ func classifyResponse(o *txn.Order, rollback bool, m protocol.Message, err error
 	return a
 }
 
-// notForXA are the answers that a branch can never carry out its order, and what they mean under XA: what is prepared there
-// can always be ended. Seata's clients say never when their database does not answer (seata-go), or when they do not have
-// the resource, which another process has (Java).
+// notForXA are the answers that a branch can never carry out its phase-two request, and what they mean under XA: what
+// is prepared there can always be ended. Seata's clients say never when their database does not answer (seata-go), or
+// when they do not have the resource, which another process has (Java).
 var notForXA = map[protocol.BranchStatus]protocol.BranchStatus{
 	protocol.BranchPhaseTwoCommitFailedUnretryable:   protocol.BranchPhaseTwoCommitFailedRetryable,
 	protocol.BranchPhaseTwoRollbackFailedUnretryable: protocol.BranchPhaseTwoRollbackFailedRetryable,

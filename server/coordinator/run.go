@@ -33,7 +33,7 @@ type run struct {
 	// moves counts how often the calls were decided again because another node
 	// was faster.
 	moves int
-	// expected is the event that brings the answers to the orders that this node gave last.
+	// expected is the event that brings the answers to the phase-two requests that this node sent last.
 	expected txn.Event
 	// applied is lane.applied, ended is lane.beginEnded, made once.
 	applied, ended func(error)
@@ -167,7 +167,7 @@ func (l *lane) callerError(err error) error {
 	return err
 }
 
-// isConflict tells whether nothing was written because of a part of the Batch, such as one registration.
+// isConflict reports whether nothing was written because of a part of the Batch, such as one registration.
 func isConflict(err error) bool {
 	var held *storage.LockHeld
 	return errors.As(err, &held) || errors.Is(err, storage.ErrFull) || errors.Is(err, storage.ErrUnfit) || errors.Is(err, storage.ErrInvalidBatch)
@@ -184,7 +184,7 @@ func (l *lane) loadFirst() {
 	l.serve()
 }
 
-// hasToLoad tells whether load asks the store.
+// hasToLoad reports whether load asks the store.
 func (l *lane) hasToLoad() bool {
 	r := &l.run
 	if r.state != nil {
@@ -261,9 +261,8 @@ func (l *lane) fold() error {
 	return nil
 }
 
-// withdraw takes back orders that a later event of the same fold made wrong: a
-// saga's client may turn it round, or end it, in the Batch that decided, and an
-// answer may come together with the time to give its order again.
+// withdraw takes back phase-two requests that a later event of the same fold made wrong: a saga's client may turn it
+// round, or end it, in the Batch that decided, and an answer may come together with the time to send its request again.
 func (f *folded) withdraw(status protocol.GlobalStatus) {
 	left := func(o txn.Order) bool {
 		return !f.next.Finished() && (o.Type == protocol.TypeSaga || f.next.Branch(o.BranchID) != nil)
@@ -316,7 +315,8 @@ func (l *lane) release() {
 		if !replied {
 			r.call.answer(txn.Reply{}, nil)
 		}
-		// The answers have led to no further order. If that is because another node was faster, no later event would wake a caller here.
+		// The answers have led to no further phase-two request. If that is because another node was faster, no later
+		// event would wake a caller here.
 		if r.call.event == l.run.expected {
 			l.run.expected = nil
 			l.settle(txn.Status(f.next))
@@ -330,9 +330,8 @@ func (l *lane) release() {
 	}
 }
 
-// sendPhaseTwo gives the orders that were decided at a moment, unless this node has
-// stood still for so long since that the due-loop, here or on another node,
-// gives them again: what was decided may have moved on.
+// sendPhaseTwo sends the phase-two requests that were decided at a moment, unless this node has stalled for so long
+// since that the due-loop, here or on another node, sends them again: what was decided may have moved on.
 func (l *lane) sendPhaseTwo(s txn.Send, decidedAt int64) {
 	c := l.c
 	if c.nowMillis()-decidedAt > c.cfg.Current.Load().AnswerMillis {

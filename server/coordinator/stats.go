@@ -14,9 +14,8 @@ type Stats struct {
 	// Batches were applied; Moved are decisions taken again because another
 	// node was faster.
 	Batches, Moved uint64
-	// Orders were given to resource managers; Unanswered are those without a
-	// proper answer. Withheld were not given: this node had stood still for
-	// longer than their answers are awaited.
+	// Orders counts the phase-two requests sent to resource managers; Unanswered are those without a proper answer.
+	// Withheld were not sent: this node had stalled for longer than their answers are awaited.
 	Orders, Unanswered, Withheld uint64
 	// BeginTimes are how long requests to begin a transaction took, and BeginTime is their sum. They
 	// wait for the store, but for the embedded log only while that is slow.
@@ -83,7 +82,7 @@ func (n *counters) ended(s protocol.GlobalStatus) {
 	}
 }
 
-// hasFailed tells whether a transaction stopped because it cannot go on.
+// hasFailed reports whether a transaction stopped because it cannot go on.
 func hasFailed(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusCommitFailed || s == protocol.StatusRollbackFailed || s == protocol.StatusTimeoutRollbackFailed
 }

@@ -46,8 +46,8 @@ type Late struct {
 	Last storage.State
 }
 
-// isLate tells whether a transaction is rolled back because it took too long. Clients of the Go SDK do that before this
-// coordinator would.
+// isLate reports whether a transaction is rolled back because it took too long. Clients of the Go SDK do that before
+// this coordinator would.
 func isLate(e txn.Event, decided protocol.GlobalStatus) bool {
 	switch decided {
 	case protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbacked:
@@ -68,7 +68,7 @@ func (t *timeOuts) add(s *storage.State) {
 	t.last = *s
 }
 
-// logSummary writes to the log that there were some.
+// logSummary logs that there were some.
 func (t *timeOuts) logSummary(now time.Time, begun uint64, log *slog.Logger) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

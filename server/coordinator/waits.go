@@ -73,8 +73,8 @@ func (w *waits) add(now time.Time, resource, x, client, reason string) {
 	}
 }
 
-// markSent is for a transaction whose order to a resource leaves. Until that has failed, the return of a service is no reason to
-// give it again: a confirm would run twice at once.
+// markSent is for a transaction whose phase-two request to a resource leaves. Until that has failed, the return of a
+// service is no reason to give it again: a confirm would run twice at once.
 func (w *waits) markSent(resource, x string) {
 	if !w.any.Load() {
 		return
@@ -156,7 +156,7 @@ func (of *wait) sweep(now time.Time, old time.Duration) {
 	maps.DeleteFunc(of.xids, func(_ string, one waitingTransaction) bool { return now.Sub(one.failed) >= old })
 }
 
-// logSummary writes to the log what waits, and what waits no more. What has not failed for the time old is forgotten.
+// logSummary logs what waits, and what waits no more. What has not failed for the time old is forgotten.
 func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger) {
 	if !w.any.Load() {
 		return

@@ -10,10 +10,10 @@ import (
 // ErrNoCertificate refuses a node that presents no certificate.
 var ErrNoCertificate = errors.New("this server wants TLS with a certificate from other nodes: set tls.cert-file, tls.key-file and tls.ca-file on all of them")
 
-// CheckNode tells why the owner of a certificate is no node of the cluster, or nil. The
-// certificate was verified already and may be nil, hosts are those at which the nodes reach each
-// other. A node presents the certificate of its own port, which has that host: otherwise no other
-// node would connect to it. An application's certificate must therefore not have it.
+// CheckNode reports why the owner of a certificate is no node of the cluster, or nil. The certificate was verified
+// already and may be nil, hosts are those at which the nodes reach each other. A node presents the certificate of its
+// own port, which has that host: otherwise no other node would connect to it. An application's certificate must
+// therefore not have it.
 func CheckNode(presented *x509.Certificate, hosts []string) error {
 	if presented == nil {
 		return ErrNoCertificate

@@ -111,7 +111,7 @@ type Principal struct {
 var errNothing = errors.New("it presents no credentials; set Token in client.Config, connect with TLS and a certificate, " +
 	"or give Seata's Java client its accessKey and secretKey")
 
-// Identify tells who presents a proof, or why that is not known.
+// Identify reports who presents a proof, or why that is not known.
 func (b *Book) Identify(p Proof) (Principal, error) {
 	program, listed := b.programs[p.Application]
 	if !listed {

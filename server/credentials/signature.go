@@ -20,7 +20,7 @@ import (
 // the network is good for as long.
 const clockTolerance = 5 * time.Minute
 
-// signed tells why the signature of a proof is not the program's, or nil.
+// signed reports why the signature of a proof is not the program's, or nil.
 func (program *Program) signed(p Proof) error {
 	fields := make(map[string]string)
 	for line := range strings.SplitSeq(p.Signature, "\n") {

@@ -122,8 +122,8 @@ func addressInXIDs(address string) string {
 // longestHost is the length of the longest name in DNS.
 const longestHost = 253
 
-// reachableHost tells whether clients may find a server under host: an address
-// of one machine, or what looks like a name.
+// reachableHost reports whether clients may find a server under host: an address of one machine, or what looks like a
+// name.
 func reachableHost(host string) bool {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return !ip.IsUnspecified() && !ip.IsMulticast()

@@ -153,7 +153,7 @@ func (a *announcement) awaitEnd(ctx context.Context) error {
 	return <-a.ended
 }
 
-// onThisMachine tells whether only this machine can reach the address.
+// onThisMachine reports whether only this machine can reach the address.
 func onThisMachine(address string) bool {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {

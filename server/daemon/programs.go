@@ -36,7 +36,7 @@ func openPrograms(file string, logger *slog.Logger) (*programs, error) {
 	return p, nil
 }
 
-// refresh reads the file if it has changed, and tells which applications differ.
+// refresh reads the file if it has changed, and reports which applications differ.
 func (p *programs) refresh() (changes string, err error) {
 	info, err := os.Stat(p.file)
 	if err != nil || info.ModTime().Equal(p.read) {

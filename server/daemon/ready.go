@@ -23,8 +23,8 @@ type readiness struct {
 	caughtUp atomic.Bool
 }
 
-// ready tells why a rolling restart must not go on to the next server yet, or why
-// clients had better use another one, or nil.
+// ready reports why a rolling restart must not go on to the next server yet, or why clients had better use another one,
+// or nil.
 func (s *coordinatorServer) ready() error {
 	if s.readiness.stopping.Load() {
 		return errors.New("the server is stopping")
@@ -54,7 +54,7 @@ const (
 	leaderlessAfter = 5 * time.Second
 )
 
-// watchLeader writes to the log that no node of the cluster leads, and when one does again.
+// watchLeader logs that no node of the cluster leads, and when one does again.
 func (s *coordinatorServer) watchLeader(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()

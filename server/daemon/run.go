@@ -327,7 +327,7 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 	return g
 }
 
-// health tells why this server cannot work, for good or now, or nil.
+// health reports why this server cannot work, for good or now, or nil.
 func (s *coordinatorServer) health() error {
 	if half := s.half.Load(); half != nil {
 		return *half

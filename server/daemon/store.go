@@ -47,8 +47,7 @@ type Parts struct {
 	// OpenRegistry makes the registry of a configuration, or returns nil. Nil: there is
 	// none.
 	OpenRegistry func(cfg *config.Config, logger *slog.Logger) (Registry, error)
-	// Origin tells who set a key of the configuration, for people who ask the server. Nil:
-	// that is not known.
+	// Origin reports who set a key of the configuration, for people who ask the server. Nil: that is not known.
 	Origin func(key string) string
 	// Follow, when not nil, calls change with each new configuration until ctx ends, and then returns.
 	Follow func(ctx context.Context, change func(Change))

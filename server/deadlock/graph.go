@@ -152,7 +152,7 @@ func (g *Graph) Waits(now int64) (all []Wait) {
 	return all
 }
 
-// Empty tells whether no wait is remembered.
+// Empty reports whether no wait is remembered.
 func (g *Graph) Empty() bool { return len(g.waits) == 0 }
 
 // maxTold caps the waits that Describe lists.

@@ -122,17 +122,17 @@ func (p *admissionControl) latency() time.Duration {
 	return p.bound
 }
 
-// read takes note of how long something had waited that was read from a connection.
+// read records how long something had waited that was read from a connection.
 func (p *admissionControl) read(waited time.Duration, now time.Time) {
 	p.reads.Add(1)
 	p.waited.Add(int64(waited))
 	p.detectStall(waited, &p.lastRead, now)
 }
 
-// requestStarted takes note of a request of a transaction that has begun.
+// requestStarted records a request of a transaction that has begun.
 func (p *admissionControl) requestStarted() { p.inFlight.Add(1) }
 
-// requestDone takes note of how long that request took; ends, whether it ended the transaction.
+// requestDone records how long that request took; ends, whether it ended the transaction.
 func (p *admissionControl) requestDone(d time.Duration, now time.Time, ends bool) {
 	if p.inFlight.Add(-1) < maxSavedTokens { // the few may have waited for a row, or for the services that take part
 		d = 0
@@ -151,7 +151,7 @@ func (p *admissionControl) detectStall(waited time.Duration, last *atomic.Int64,
 	}
 }
 
-// noRecentRefusal tells whether nobody was refused lately.
+// noRecentRefusal reports whether nobody was refused lately.
 func (p *admissionControl) noRecentRefusal(now time.Time) bool {
 	return now.Sub(p.refused) > overloadCooldown
 }
@@ -336,7 +336,7 @@ func (p *admissionControl) queueLimit() int {
 	return max(3, int(p.endsIn(p.bound/targetDelayDivisor))/max(1, len(p.queues)))
 }
 
-// backlogExceedsBound tells whether so many wait that the last would wait for longer than the bound.
+// backlogExceedsBound reports whether so many wait that the last would wait for longer than the bound.
 func (p *admissionControl) backlogExceedsBound(now time.Time) bool {
 	return now.Sub(p.since) > p.bound/3 && float64(p.queued) > p.endsIn(p.bound)
 }

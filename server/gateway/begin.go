@@ -46,7 +46,7 @@ func (s *Server) Pass(handle handler, from coordinator.Caller, m protocol.Messag
 	return true
 }
 
-// ends tells whether a request asks for the end of a transaction.
+// ends reports whether a request asks for the end of a transaction.
 func ends(m protocol.Message) bool {
 	switch m.(type) {
 	case *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport:

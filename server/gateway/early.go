@@ -47,7 +47,7 @@ func (s *session) keepEarly(r rpc.Request) {
 	}
 }
 
-// isShort tells whether a message is a request that may be kept.
+// isShort reports whether a message is a request that may be kept.
 func isShort(m protocol.Message) bool {
 	text := 0
 	switch m := m.(type) {

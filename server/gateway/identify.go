@@ -38,8 +38,8 @@ func certificateOf(nc net.Conn) *x509.Certificate {
 	return nil
 }
 
-// identify tells why a registration is refused, or nil. What a connection has presented for an
-// application stays good for its further registrations.
+// identify reports why a registration is refused, or nil. What a connection has presented for an application stays good
+// for its further registrations.
 func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 	if s.server.cfg.Programs == nil {
 		return nil
@@ -93,7 +93,8 @@ const (
 	maxRefused = 10
 )
 
-// shouldLogRefusal tells whether the log is to say now that a program is refused: it tries again every few seconds until somebody helps it.
+// shouldLogRefusal reports whether the log is to say now that a program is refused: it tries again every few seconds
+// until somebody helps it.
 func (s *Server) shouldLogRefusal(at clientOrigin) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -48,7 +48,8 @@ func (r *timedReader) Read(p []byte) (int, error) {
 	return r.Conn.Read(p)
 }
 
-// look waits until there is something to read, and tells how long that has waited. What is wrong with the connection, Read finds out.
+// look waits until there is something to read, and reports how long that has waited. What is wrong with the connection,
+// Read finds out.
 func (r *timedReader) look() {
 	var arrived time.Time
 	err := r.raw.Read(func(fd uintptr) (done bool) {

@@ -26,8 +26,8 @@ type TLS struct {
 	// Plain are the networks whose clients may speak Seata's protocol without TLS, since
 	// Java's clients know none. Everything else needs TLS.
 	Plain []netip.Prefix
-	// CheckNode tells why the owner of a certificate that was verified, or of none (nil), is not
-	// another node. A nil function takes whoever says so.
+	// CheckNode reports why the owner of a certificate that was verified, or of none (nil), is not another node. A nil
+	// function takes whoever says so.
 	CheckNode func(presented *x509.Certificate) error
 }
 
@@ -59,7 +59,7 @@ func (s *Server) secure(nc net.Conn) (wireProtocol, net.Conn, error) {
 	return what, inner, err
 }
 
-// admits tells why a connection may not speak what it does, if so.
+// admits reports why a connection may not speak what it does, if so.
 func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	if s.cfg.TLS.Config == nil {
 		return nil
@@ -78,8 +78,8 @@ func (s *Server) admits(what wireProtocol, nc net.Conn) error {
 	return nil
 }
 
-// admitsNode tells why a connection may not be another node's, if so. Where programs need
-// credentials, nobody is a node without a certificate: a node speaks for any program.
+// admitsNode reports why a connection may not be another node's, if so. Where programs need credentials, nobody is a
+// node without a certificate: a node speaks for any program.
 func (s *Server) admitsNode(nc net.Conn) error {
 	c := secured(nc)
 	switch {

@@ -48,11 +48,11 @@ type Config struct {
 	// Store takes the connections of other nodes' stores, from their first byte on; nil
 	// where there are none. It closes what it refuses, and says why.
 	Store func(net.Conn) error
-	// API answers what is asked under /api/; nil where there is none.
+	// API reports what is asked under /api/; nil where there is none.
 	API http.Handler
 	// Console serves the web console at / and below /console; nil where there is none.
 	Console http.Handler
-	// Admit tells whether who makes a request has a role, and answers it if not; nil admits all.
+	// Admit reports whether who makes a request has a role, and answers it if not; nil admits all.
 	Admit func(w http.ResponseWriter, r *http.Request, needs operator.Role) bool
 	// Protected are the paths for monitoring that need a role, too.
 	Protected []string
@@ -69,11 +69,10 @@ type Config struct {
 	// health. Health answers why the server cannot work, or nil.
 	StoreStats func() storage.Stats
 	Health     func() error
-	// Ready answers why clients had better use another server, and a rolling restart must
-	// wait; nil is Health.
+	// Ready reports why clients had better use another server, and a rolling restart must wait; nil is Health.
 	Ready func() error
-	// Outside tells whether this server is no member of its cluster yet, or cannot take part because its disk hangs. It takes no
-	// clients then: they would wait here while other nodes serve. Nil is never.
+	// Outside reports whether this server is no member of its cluster yet, or cannot take part because its disk hangs.
+	// It takes no clients then: they would wait here while other nodes serve. Nil is never.
 	Outside func() bool
 	Logger  *slog.Logger
 	// Groups are the transaction groups that this server's cluster serves; the zero
@@ -169,8 +168,8 @@ func (s *Server) SetLimits(cfg Config) {
 	s.limits.set(cfg.MaxRequests, cfg.MaxApplicationRequests, cfg.OverloadLatency)
 }
 
-// SendAway ends the connections of all clients, and tells how many there were: Config.Outside has become true. They ask other
-// nodes then, also for what has no answer yet. The links of other nodes stay.
+// SendAway ends the connections of all clients, and reports how many there were: Config.Outside has become true. They
+// ask other nodes then, also for what has no answer yet. The links of other nodes stay.
 func (s *Server) SendAway() (clients int) {
 	s.mu.Lock()
 	var away []*session
@@ -350,7 +349,7 @@ func (s *Server) serveSeata(nc net.Conn, transport string, certificate *x509.Cer
 		ses.conn.Close(errShutdown)
 	}
 	s.mu.Unlock()
-	close(ses.ready) // only now, as whoever has got an order may answer on another connection, which looks for this one
+	close(ses.ready) // only now, as a client may answer a phase-two request on another connection, which looks for this one
 
 	<-ses.conn.Done()
 	ses.channel.Close()

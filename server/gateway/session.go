@@ -34,7 +34,7 @@ type session struct {
 	counted bool
 	// onlyNode: there is no room for it, unless it is another node's.
 	onlyNode bool
-	// admitsNode tells why the connection cannot become another node's, or nil.
+	// admitsNode reports why the connection cannot become another node's, or nil.
 	admitsNode func() error
 	// endWithReset makes the connection's end a reset, also when this process is killed. seata-go connects
 	// again only then: an end in order has it give up for good.
@@ -164,7 +164,8 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	s.handleEarly()
 }
 
-// reject ends the connection of a client that had better use another node, and tells whether it did. The client tries again.
+// reject ends the connection of a client that had better use another node, and reports whether it did. The client tries
+// again.
 func (s *session) turnAway() bool {
 	if outside := s.server.cfg.Outside; outside == nil || !outside() {
 		return false
@@ -214,9 +215,9 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 		return
 	}
 	s.channel.Locate(m.ResourceIDs, r.Head[protocol.HeadDatabases])
-	// Orders go out as the client last introduced itself: whatever it is configured
-	// for, that it understands. (Java's server sends them in the server's own
-	// codec, which a client that allows another one alone drops.)
+	// Phase-two requests go out as the client last introduced itself: whatever it is configured for, that it
+	// understands. (Java's server sends them in the server's own codec, which a client that allows another one alone
+	// drops.)
 	s.conn.SpeakAs(r)
 	s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, levelHead(qiao))

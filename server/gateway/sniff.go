@@ -75,7 +75,7 @@ func sniff(nc net.Conn, timeout time.Duration) (wireProtocol, net.Conn, error) {
 	return speaksUnknown, nil, fmt.Errorf("%w: it begins with %q", errForeign, buf[:n])
 }
 
-// match tells what begins with read, and whether more bytes may tell.
+// match reports what begins with read, and whether more bytes may tell.
 func match(read []byte) (what wireProtocol, open bool) {
 	for _, o := range prefaces {
 		switch {

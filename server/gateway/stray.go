@@ -7,14 +7,14 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// A client of seata-go can have several connections, after the server went away twice in a moment. It
-// answers an order on any of them.
+// A client of seata-go can have several connections, after the server went away twice in a moment. It answers a
+// phase-two request on any of them.
 
 const (
-	// firstOrderID keeps the ids of orders far from those of a client's own requests: see
+	// firstOrderID keeps the ids of phase-two requests far from those of a client's own requests: see
 	// rpc.Options.IDsAfter.
 	firstOrderID = 1 << 30
-	// ordersApart is how far apart the ids of two connections begin, so that an answer tells its order.
+	// ordersApart is how far apart the ids of two connections begin, so that an answer tells its phase-two request.
 	ordersApart = 1 << 20
 )
 
@@ -25,8 +25,8 @@ func (r *ranges) next() int32 {
 	return firstOrderID + int32((r.given.Add(1)-1)%(firstOrderID/ordersApart))*ordersApart
 }
 
-// stray gives an answer that no order of this connection waits for to that connection of the same client
-// whose order it answers.
+// stray gives an answer that no phase-two request of this connection waits for to that connection of the same client
+// whose request it answers.
 func (s *session) stray(id int32, r rpc.Response) {
 	<-s.ready
 	switch r.Message.(type) {

@@ -11,9 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// An operator's action goes to the leader as a question for the transaction's status, with the
-// action in its head map. The answer's head map has the outcome. A leader of an earlier version
-// answers the question alone, and does nothing.
+// An operator's action goes to the leader as a query for the transaction's status, with the action in its head map. The
+// answer's head map has the outcome. A leader of an earlier version answers the query alone, and does nothing.
 
 // operation is an action as one node sends it to another.
 type operation struct {

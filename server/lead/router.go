@@ -23,7 +23,7 @@ type Term interface {
 	Ended() <-chan struct{}
 }
 
-// Election tells who leads.
+// Election reports who leads.
 type Election interface {
 	// Lead waits until this node leads, and returns the same as long as it does.
 	Lead(ctx context.Context) (Term, error)
@@ -223,9 +223,8 @@ func (r *Router) isBack(q *request, node string, attempt int) bool {
 
 var errSilent = errors.New("it no longer leads, and does not answer")
 
-// abandonStale gives up the answers of nodes that lead no longer. One that lives says so
-// itself; one that stands still, or whose machine is gone, would be waited for until
-// its connection is given up, long after another leads.
+// abandonStale gives up the answers of nodes that lead no longer. One that lives says so itself; one that stalls, or
+// whose machine is gone, would be waited for until its connection is given up, long after another leads.
 func (r *Router) abandonStale() {
 	now := time.Now()
 	if address, _ := r.cfg.Election.Leader(); address != r.leader.address || r.leader.since.IsZero() {
@@ -541,8 +540,8 @@ func (r *Router) answerDecided() {
 	}
 }
 
-// Fenced is a Dispatcher that gives orders only as long as no other node can lead:
-// a leader that stood still must not act on what it decided before.
+// Fenced is a Dispatcher that sends phase-two requests only as long as no other node can lead: a leader that stalled
+// must not act on what it decided before.
 func Fenced(orders coordinator.Dispatcher, t Term) coordinator.Dispatcher { return fenced{orders, t} }
 
 type fenced struct {

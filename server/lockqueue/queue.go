@@ -186,8 +186,8 @@ func (q *Queue) Expire(now int64) (expired, next []*Waiter) {
 	return expired, slices.DeleteFunc(next, func(w *Waiter) bool { return w.state == gone })
 }
 
-// Wanted tells whether requests wait that need one of the rows. Another one for them has to be
-// added rather than tried.
+// Wanted reports whether requests wait that need one of the rows. Another one for them has to be added rather than
+// tried.
 func (q *Queue) Wanted(rows []storage.RowKey) bool {
 	return slices.ContainsFunc(rows, func(row storage.RowKey) bool { return len(q.rows[row]) > 0 })
 }
@@ -216,8 +216,7 @@ func (q *Queue) next(some []*Waiter) []*Waiter {
 	return next
 }
 
-// first tells whether a request stands behind nobody. It has the places that its own transaction
-// was called for.
+// first reports whether a request stands behind nobody. It has the places that its own transaction was called for.
 func (q *Queue) first(w *Waiter) bool {
 	if len(q.blocked[w.XID]) > 0 {
 		return true

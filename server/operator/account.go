@@ -20,7 +20,7 @@ const (
 // Roles are all roles, each of which includes those before it.
 var Roles = []Role{Read, Operate, Administer}
 
-// Includes tells whether a person with the role may do what needs another one.
+// Includes reports whether a person with the role may do what needs another one.
 func (r Role) Includes(needed Role) bool {
 	return slices.Contains(Roles, r) && slices.Index(Roles, r) >= slices.Index(Roles, needed)
 }
@@ -39,12 +39,12 @@ const (
 
 // Self is the person who asks, as the server knows them.
 type Self struct {
-	// Protected tells whether the server has accounts: people have to log in then.
+	// Protected reports whether the server has accounts: people have to log in then.
 	Protected bool `json:"protected"`
 	// Name and Role are absent if nobody has logged in.
 	Name string `json:"name,omitempty"`
 	Role Role   `json:"role,omitempty"`
-	// Local tells whether the person has an account at this server, with a password.
+	// Local reports whether the person has an account at this server, with a password.
 	Local bool `json:"local,omitempty"`
 	// SignOn is the address of the page at which people log in with OpenID Connect, if they can.
 	SignOn string `json:"signOn,omitempty"`

@@ -6,8 +6,7 @@ import "time"
 type Kind string
 
 const (
-	// Retry sends the outstanding orders of phase two now, also of a transaction that had
-	// given up.
+	// Retry sends the outstanding requests of phase two now, also of a transaction that had sent up.
 	Retry Kind = "retry"
 	// Stop ends the retries of phase two until Resume.
 	Stop   Kind = "stop"

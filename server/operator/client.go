@@ -253,8 +253,8 @@ func failure(answer *http.Response, text []byte) error {
 	return fmt.Errorf("the server answered %s", answer.Status)
 }
 
-// hungUp tells whether a server took a connection and closed it without an answer. For one of the ways in which that shows, package
-// http has no name.
+// hungUp reports whether a server took a connection and closed it without an answer. For one of the ways in which that
+// shows, package http has no name.
 func hungUp(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
 		strings.HasSuffix(err.Error(), "server closed idle connection")

@@ -24,13 +24,13 @@ type Member struct {
 	Name    string   `json:"name"`
 	Address string   `json:"address"`
 	Role    Position `json:"role"`
-	// Answers tells whether the leader is connected to it.
+	// Answers reports whether the leader is connected to it.
 	Answers bool `json:"answers"`
 	// Behind counts the entries of the leader's log that the node is not known to have.
 	Behind uint64 `json:"behind"`
 }
 
-// Votes tells whether the node is one of those of which a majority decides.
+// Votes reports whether the node is one of those of which a majority decides.
 func (m *Member) Votes() bool { return m.Role == Leader || m.Role == Follower }
 
 // Changes of a cluster's members, as the audit record names them.

@@ -105,7 +105,7 @@ type Node struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// Away is a resource whose orders are not carried out.
+// Away is a resource whose phase-two requests are not carried out.
 type Away struct {
 	Resource string    `json:"resource"`
 	Since    time.Time `json:"since"`
@@ -125,7 +125,7 @@ type Service struct {
 	Version     string `json:"version"`
 	// Node is the server that the client is connected to.
 	Node string `json:"node"`
-	// Begins: the client begins transactions. Resources are those whose orders it carries out.
+	// Begins: the client begins transactions. Resources are those whose phase-two requests it carries out.
 	Begins    bool      `json:"begins"`
 	Resources []string  `json:"resources"`
 	Since     time.Time `json:"since"`

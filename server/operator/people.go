@@ -18,7 +18,7 @@ func (c *Client) give(ctx context.Context, method, path string, body, into any) 
 	return c.do(ctx, method, path, nil, text, into)
 }
 
-// Self tells who asks, as the server knows them.
+// Self reports who asks, as the server knows them.
 func (c *Client) Self(ctx context.Context) (s Self, err error) {
 	return s, c.get(ctx, "session", nil, &s)
 }

@@ -65,14 +65,14 @@ type Branch struct {
 	ID int64 `json:"id,string"`
 	// Type is AT, XA, TCC or SAGA.
 	Type string `json:"type"`
-	// Status is Seata's name of how the branch stands, which after a failed order is what its
-	// participant answered.
+	// Status is Seata's name of how the branch stands, which after a failed phase-two request is what its participant
+	// answered.
 	Status   string `json:"status"`
 	Resource string `json:"resource"`
 	// Client is "application:ip:port" of the process that registered the branch.
 	Client     string    `json:"client"`
 	Registered time.Time `json:"registered"`
-	// Connected: a process is connected that can carry out an order to this branch.
+	// Connected: a process is connected that can carry out a phase-two request to this branch.
 	Connected bool `json:"connected"`
 	// Gone: Client itself is not connected any more.
 	Gone bool `json:"gone,omitempty"`
@@ -80,7 +80,7 @@ type Branch struct {
 	// and LockCount counts all.
 	Locks     []string `json:"locks"`
 	LockCount int      `json:"lockCount"`
-	// Error is the last answer to an order that did not carry it out, and ErrorAt its time.
+	// Error is the last answer to a phase-two request that did not carry it out, and ErrorAt its time.
 	Error   string     `json:"error,omitempty"`
 	ErrorAt *time.Time `json:"errorAt,omitempty"`
 }

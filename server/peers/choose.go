@@ -15,18 +15,17 @@ import (
 // ErrNoChannel: no connected client serves the resource. One may come back.
 var ErrNoChannel = errors.New("no connected client serves the resource")
 
-// Send gives an order to a channel of the resource and passes the answer on to
-// done, which is called once, from any goroutine. Whatever is not the answer to
-// this order, or none within timeout, is an error. Send does not block.
+// Send sends a phase-two request to a channel of the resource and passes the answer on to done, which is called once,
+// from any goroutine. Whatever is not the answer to this request, or none within timeout, is an error. Send does not
+// block.
 //
-// The channel is the one of clientID, which registered the branch, or else one
-// of the same application on the same address, of the same application, and,
-// with anyApplication or without a clientID, of another one. Of equals, one of a
-// client that is connected here comes before one at another node. Where there is none,
-// it is one of the application that does not name its resources. A process that fails again and again to undo branches of AT is passed
-// over for others of its application. A resource id with an address such as localhost may
-// mean another database on each machine. So an order for it goes to another application only on the machine of clientID:
-// elsewhere that would find nothing to undo, and answer that it is done.
+// The channel is the one of clientID, which registered the branch, or else one of the same application on the same
+// address, of the same application, and, with anyApplication or without a clientID, of another one. Of equals, one of a
+// client that is connected here comes before one at another node. Where there is none, it is one of the application
+// that does not name its resources. A process that fails again and again to undo branches of AT is passed over for
+// others of its application. A resource id with an address such as localhost may mean another database on each machine.
+// So a phase-two request for it goes to another application only on the machine of clientID: elsewhere that would find
+// nothing to undo, and answer that it is done.
 func (r *Registry) Send(resourceID, clientID string, anyApplication bool, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
@@ -42,8 +41,8 @@ type request struct {
 	done                 func(protocol.Message, error)
 }
 
-// send gives the order to the best channel but those that had ended before they got
-// it, which this node may learn later than from their node's answer.
+// send sends the phase-two request to the best channel but those that had ended before they got it, which this node may
+// learn later than from their node's answer.
 func (r *Registry) send(s *request, ended []*Channel) {
 	c := r.choose(s.resourceID, s.clientID, s.anyApplication, ended...)
 	if c == nil {
@@ -126,11 +125,10 @@ func (r *Registry) nearest(resource string, wanted hostKey, limit int, hostFits 
 	return best
 }
 
-// Ranks of a channel for an order, best first. Those that registered the
-// resource themselves come before those that only stand in for another channel
-// of their host, at the same node: Java does not tell the two apart, and so may
-// ask a process that has never heard of the resource while another one that has
-// is connected. Within each rank the clients of this node come first.
+// Ranks of a channel for a phase-two request, best first. Those that registered the resource themselves come before
+// those that only stand in for another channel of their host, at the same node: Java does not tell the two apart, and
+// so may ask a process that has never heard of the resource while another one that has is connected. Within each rank
+// the clients of this node come first.
 const (
 	rankSameHost = 2 * iota
 	rankSameApplication
@@ -176,7 +174,7 @@ func splitClientID(clientID string) (application string, address netip.AddrPort)
 	return application, netip.AddrPort{}
 }
 
-// checkAnswer tells whether answer is one to order.
+// checkAnswer reports whether answer is a response to the request.
 func checkAnswer(order, answer protocol.Message) error {
 	var asked *protocol.BranchOrder
 	var outcome *protocol.BranchOutcome

@@ -31,19 +31,19 @@ func (r *Registry) Clients() []Client {
 	return all
 }
 
-// Serves tells whether a client is connected that Send would give an order to.
+// Serves reports whether a client is connected that Send would send a phase-two request to.
 func (r *Registry) Serves(resourceID, clientID string, anyApplication bool) bool {
 	return r.choose(resourceID, clientID, anyApplication) != nil
 }
 
-// Has tells whether the process that has a client id is connected.
+// Has reports whether the process that has a client id is connected.
 func (r *Registry) Has(clientID string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return len(r.clients[clientID]) > 0
 }
 
-// HasApplication tells whether any process of an application is connected.
+// HasApplication reports whether any process of an application is connected.
 func (r *Registry) HasApplication(id string) bool {
 	r.mu.RLock()
 	defer r.mu.RUnlock()

@@ -8,9 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// A process may be connected and yet fail at every order for a database: it alone cannot reach it, or its pool is exhausted. The rows of
-// its branches would stay locked until somebody restarts it. Under AT any other process of the application can undo them, as all that
-// takes is in the database. Under XA only the process itself may be able to, and under TCC it may keep something between try and confirm.
+// A process may be connected and yet fail at every phase-two request for a database: it alone cannot reach it, or its
+// pool is exhausted. The rows of its branches would stay locked until somebody restarts it. Under AT any other process
+// of the application can undo them, as all that takes is in the database. Under XA only the process itself may be able
+// to, and under TCC it may keep something between try and confirm.
 
 // failures are the latest rollbacks of one resource at which a channel has failed in a row.
 type failures struct {

@@ -35,9 +35,9 @@ func (c *Channel) Prove(of protocol.BranchType, resource string) bool {
 	return true
 }
 
-// provable tells whether a proof adds the resource. A client that withdraws resources says itself which it has: its earlier
-// requests may arrive late. A TCC branch proves nothing about a client that names its resources: up to Seata 2.0 the Java
-// consumer of a TCC service registers the branches, and only the provider can end them. The lock is held.
+// provable reports whether a proof adds the resource. A client that withdraws resources says itself which it has: its
+// earlier requests may arrive late. A TCC branch proves nothing about a client that names its resources: up to Seata
+// 2.0 the Java consumer of a TCC service registers the branches, and only the provider can end them. The lock is held.
 func (c *Channel) provable(of protocol.BranchType, resource string) bool {
 	if c.withdraws || of == protocol.TypeTCC && !c.unnamed {
 		return false

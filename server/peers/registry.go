@@ -23,7 +23,7 @@ type Conn interface {
 	Send(m protocol.Message) error
 }
 
-// Carrier takes orders to a resource manager.
+// Carrier takes phase-two requests to a resource manager.
 type Carrier interface {
 	// Go sends a request. done is called once, from any goroutine, with the
 	// answer or with the error that there was none within timeout. Go does not
@@ -157,9 +157,9 @@ func (r *Registry) Open(conn Conn, remote netip.AddrPort) *Channel {
 	return c
 }
 
-// OpenRemote makes a channel of a client that is connected to another node, as
-// remote there. Its orders leave by carrier. It is for a resource manager, and a
-// channel of a client that is connected here comes before it where either would do.
+// OpenRemote makes a channel of a client that is connected to another node, as remote there. Its phase-two requests
+// leave by carrier. It is for a resource manager, and a channel of a client that is connected here comes before it
+// where either would do.
 func (r *Registry) OpenRemote(node string, carrier Carrier, remote netip.AddrPort) *Channel {
 	return r.open(node, carrier, remote)
 }
@@ -178,8 +178,8 @@ func (r *Registry) open(node string, carrier Carrier, remote netip.AddrPort) *Ch
 // Number is the channel's: no other of its Registry ever has it.
 func (c *Channel) Number() uint64 { return c.number }
 
-// Order gives an order to this channel, whatever resources it has, as Send does.
-// That the answer is one to it is for the caller to see.
+// Order sends a phase-two request to this channel, whatever resources it has, as Send does. That the answer is one to
+// it is for the caller to see.
 func (c *Channel) Order(order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	c.carrier.Go(order, timeout, done)
 }
@@ -397,7 +397,7 @@ func (r *Registry) withdraw(key hostKey, resource string) {
 	}
 }
 
-// registered tells whether a channel of the host registered the resource itself.
+// registered reports whether a channel of the host registered the resource itself.
 func (h *host) registered(resource string) bool {
 	for c := range h.latest() {
 		if c.serves(resource) {

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Locate takes note of the databases behind resources (comma-separated) of the channel, as protocol.HeadDatabases tells them. Clients of
-// Seata do not.
+// Locate records the databases behind resources (comma-separated) of the channel, as protocol.HeadDatabases tells them.
+// Clients of Seata do not.
 func (c *Channel) Locate(resourceIDs, databases string) {
 	r := c.registry
 	r.mu.Lock()
@@ -50,7 +50,7 @@ func (r *Registry) warnOf(resource, other, problem, application string) {
 		"resource", protocol.HideCredentials(resource), "application", application, "other", protocol.HideCredentials(other))
 }
 
-// spelledAlike tells whether two resource ids look like one database.
+// spelledAlike reports whether two resource ids look like one database.
 func spelledAlike(a, b string) bool {
 	one, ok1 := databaseOf(a)
 	two, ok2 := databaseOf(b)
@@ -117,7 +117,7 @@ var families = map[string]struct{ family, port string }{
 // goDSN is how clients of seata-go name a database of MySQL.
 var goDSN = regexp.MustCompile(`^(?:.*@)?tcp\(([^()]*)\)(/[^/]*)$`)
 
-// isLocal tells whether a resource id names a database on the machine of whoever uses it.
+// isLocal reports whether a resource id names a database on the machine of whoever uses it.
 func isLocal(resource string) bool {
 	d, ok := databaseOf(resource)
 	return ok && d.host == "localhost"

@@ -106,7 +106,7 @@ func (p *Provider) Begin(ctx context.Context) (address, kept string, err error) 
 	return client.AuthCodeURL(a.State, oidc.Nonce(a.Nonce), oauth2.S256ChallengeOption(a.Verifier)), base64.RawURLEncoding.EncodeToString(text), nil
 }
 
-// End tells who has logged in; query is what the provider sent the browser back with.
+// End reports who has logged in; query is what the provider sent the browser back with.
 func (p *Provider) End(ctx context.Context, kept string, query url.Values) (name string, role operator.Role, err error) {
 	var a attempt
 	text, err := base64.RawURLEncoding.DecodeString(kept)

@@ -84,7 +84,7 @@ func (c *compensable) balance() int64 {
 	return sum
 }
 
-// stands tells whether the branch's call was carried out and not taken back.
+// stands reports whether the branch's call was carried out and not taken back.
 func (c *compensable) stands(branchID int64) bool { return c.fence[branchID] == tried }
 
 func (c *compensable) unfinished() []string {

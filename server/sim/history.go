@@ -10,7 +10,7 @@ import (
 // that clients saw of a transaction can have happened in some order.
 type operation struct {
 	xid string
-	// wants is the decision that was asked for, undecided for a question; registers: a branch is to be added.
+	// wants is the decision that was asked for, undecided for a query; registers: a branch is to be added.
 	wants     decision
 	registers bool
 	// said is what the answer tells; forgotten: that nobody knows the transaction (any more).

@@ -107,7 +107,7 @@ type entry struct {
 	sum  uint32
 }
 
-// committed takes note of an entry that a node applies. The first one makes it true, and all others must apply the same.
+// committed records an entry that a node applies. The first one makes it true, and all others must apply the same.
 func (t *truth) committed(n *node, e *quorum.Committed) {
 	this := entry{e.Term, crc32.ChecksumIEEE(e.Data)}
 	if first, known := t.entries[e.Index]; known {

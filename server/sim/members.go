@@ -59,7 +59,7 @@ func (w *world) scheduleMembers() {
 	})
 }
 
-// whole tells whether all nodes vote, with the disks that they have now.
+// whole reports whether all nodes vote, with the disks that they have now.
 func (w *world) whole() bool {
 	leader := w.sure()
 	if leader == nil {
@@ -151,7 +151,7 @@ func (m *member) empty() {
 	m.rotten = false
 }
 
-// rot flips a bit of the log, before its last file, and tells whether there is such a file.
+// rot flips a bit of the log, before its last file, and reports whether there is such a file.
 func (m *member) rot() bool {
 	names, _ := m.disk.Names()
 	if len(names) < 2 {
@@ -168,7 +168,7 @@ func (m *member) rot() bool {
 	return true
 }
 
-// damaged tells whether an error is the consequence of a flipped bit, for which the node gets an empty disk.
+// damaged reports whether an error is the consequence of a flipped bit, for which the node gets an empty disk.
 func (m *member) damaged(err error) bool {
 	if !m.rotten || !errors.Is(err, journal.ErrDamaged) {
 		return false

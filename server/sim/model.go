@@ -45,15 +45,14 @@ func (t *truth) checkRows(r *record, before *storage.State) {
 	}
 }
 
-// locks tells whether a branch of the transaction holds the row.
+// locks reports whether a branch of the transaction holds the row.
 func locks(s *storage.State, resource, key string) bool {
 	return slices.ContainsFunc(s.Branches, func(b storage.Branch) bool {
 		return b.Locked && b.ResourceID == resource && b.LockKey == key
 	})
 }
 
-// answeredLockable checks the answer to a question for a row, at the moment it
-// is given.
+// answeredLockable checks the answer to a query for a row, at the moment it is given.
 func (t *truth) answeredLockable(q *protocol.GlobalLockQuery, lockable bool) {
 	want := true
 	for xid, r := range t.records {

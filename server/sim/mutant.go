@@ -37,7 +37,7 @@ const (
 	NeverDue
 	// RequestKeysIgnored: a repeated registration is not recognised.
 	RequestKeysIgnored
-	// OrdersForged: an order is answered without being carried out.
+	// OrdersForged: a phase-two request is answered without being carried out.
 	OrdersForged
 	// OrdersSwapped: a rollback is ordered as a commit.
 	OrdersSwapped
@@ -163,7 +163,7 @@ func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Mess
 	return &protocol.GlobalCommitResult{TxResult: c.TxResult, Status: protocol.GlobalStatus(s)}
 }
 
-// order returns what the mutant makes of an order, or the answer it forges.
+// order returns what the mutant makes of a phase-two request, or the answer it forges.
 func (m Mutant) order(o protocol.Message) (order, forged protocol.Message) {
 	body, decided := orderOf(o)
 	switch {

@@ -44,7 +44,7 @@ type node struct {
 	// time of the last start again.
 	skew     time.Duration
 	bootedAt time.Time
-	// stillUntil is when a node that stands still goes on.
+	// stillUntil is when a node that stalls goes on.
 	stillUntil time.Duration
 
 	coordinator *coordinator.Coordinator
@@ -249,7 +249,7 @@ type request struct {
 	forwarded bool
 }
 
-// dispatcher is the way of one life's orders to the resource managers.
+// dispatcher is the way of one life's phase-two requests to the resource managers.
 type dispatcher struct {
 	n    *node
 	life int

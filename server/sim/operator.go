@@ -106,7 +106,7 @@ func (d *database) keep(branchID int64) bool {
 	return true
 }
 
-// resume has the retries go on that somebody has stopped, and tells whether there were any.
+// resume has the retries go on that somebody has stopped, and reports whether there were any.
 func (o *operators) resume() (any bool) {
 	for _, r := range o.w.truth.sorted() {
 		if txn.IsStopped(&r.state) && !r.state.Finished() {

@@ -15,10 +15,10 @@ type participant interface {
 	// crash loses what is volatile, restart goes on from what is durable.
 	crash()
 	restart()
-	// work does phase one of a change by delta in the global transaction, and
-	// tells whether it was done; after a crash it never tells.
+	// work does phase one of a change by delta in the global transaction, and reports whether it was done; after a
+	// crash it never tells.
 	work(t *transaction, row int, delta int64, done func(ok bool))
-	// obey carries an order out and returns the answer.
+	// obey carries a phase-two request out and returns the answer.
 	obey(order protocol.Message) protocol.Message
 	// outcome is what became of a branch.
 	outcome(branchID int64) decision
@@ -124,7 +124,7 @@ func (p *process) end(o protocol.BranchOrder, d decision) {
 	p.ended[o.BranchID] = d
 }
 
-// orderOf reads an order.
+// orderOf reads a phase-two request.
 func orderOf(m protocol.Message) (protocol.BranchOrder, decision) {
 	if c, ok := m.(*protocol.BranchCommit); ok {
 		return c.BranchOrder, commit
@@ -132,7 +132,7 @@ func orderOf(m protocol.Message) (protocol.BranchOrder, decision) {
 	return m.(*protocol.BranchRollback).BranchOrder, rollback
 }
 
-// result builds the answer to an order.
+// result builds the answer to a phase-two request.
 func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why string) protocol.Message {
 	head := protocol.OK()
 	head.Message = why
@@ -143,8 +143,7 @@ func result(o protocol.BranchOrder, d decision, s protocol.BranchStatus, why str
 	return &protocol.BranchRollbackResult{BranchOutcome: outcome}
 }
 
-// done and again are the statuses of an order that was carried out, and of one
-// that has to be given again.
+// done and again are the statuses of a phase-two request that was carried out, and of one that has to be sent again.
 func done(d decision) protocol.BranchStatus {
 	if d == commit {
 		return protocol.BranchPhaseTwoCommitted

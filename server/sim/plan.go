@@ -43,13 +43,11 @@ type plan struct {
 	// Probabilities per call of the store: it is slow, it fails with the
 	// outcome unknown, it refuses.
 	SlowStore, StoreFails, StoreRefuses float64
-	// Probability that a node stands still after a call of the store, as under
-	// SIGSTOP, and goes on seconds later.
+	// Probability that a node stalls after a call of the store, as under SIGSTOP, and goes on seconds later.
 	Standstill float64
-	// Probability that a resource manager answers an order with nonsense.
+	// Probability that a resource manager answers a phase-two request with nonsense.
 	Nonsense float64
-	// Probability that a resource manager takes long over an order: longer
-	// than it is waited for, perhaps.
+	// Probability that a resource manager takes long over a phase-two request: longer than it is waited for, perhaps.
 	SlowOrder float64
 	// Mean times between crashes of a node and of a resource manager, and
 	// between jumps of a node's clock; 0 means none.

@@ -158,7 +158,7 @@ func (w *world) calm() {
 	}
 }
 
-// atRest tells whether every transaction has ended, and every client.
+// atRest reports whether every transaction has ended, and every client.
 func (w *world) atRest() bool {
 	if w.plan.Log && !w.whole() {
 		return false

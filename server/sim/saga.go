@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// sagaApp is the application that drives sagas and takes the orders for them.
+// sagaApp is the application that drives sagas and takes the phase-two requests for them.
 type sagaApp struct {
 	process
 	// did is what it carried out for each saga.

@@ -36,8 +36,7 @@ type distantStore struct {
 	life int
 }
 
-// arrives tells whether a call gets to the store, and with which error it
-// returns otherwise.
+// arrives reports whether a call gets to the store, and with which error it returns otherwise.
 func (s *distantStore) arrives() error {
 	w := s.n.w
 	w.park()
@@ -52,7 +51,7 @@ func (s *distantStore) arrives() error {
 	return nil
 }
 
-// returns tells whether the answer gets back.
+// returns reports whether the answer gets back.
 func (s *distantStore) returns() error {
 	w := s.n.w
 	if s.n.life == s.life && w.strikes(standstill, w.plan.Standstill) {
@@ -98,9 +97,8 @@ func (s *distantStore) Apply(ctx context.Context, b *storage.Batch) error {
 	}
 }
 
-// sendAgain is for a Batch whose answer, err, was lost. A mark tells whether it was
-// carried out, until another node goes on: then the transaction has moved, for all that
-// the store can tell.
+// sendAgain is for a Batch whose answer, err, was lost. A mark reports whether it was carried out, until another node
+// goes on: then the transaction has moved, for all that the store can tell.
 func (s *distantStore) sendAgain(ctx context.Context, b *storage.Batch, err error) error {
 	s.n.w.parkFor(s.n.w.between(0, time.Second))
 	if s.n.life != s.life {

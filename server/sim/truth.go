@@ -24,9 +24,9 @@ const (
 
 func (d decision) String() string { return [...]string{"undecided", "commit", "rollback"}[d] }
 
-// truth stands before the store of all nodes and follows what becomes durable.
-// Every Batch is checked against what came before it and against what really
-// happened at the participants; every answer and order against what is durable.
+// truth stands before the store of all nodes and follows what becomes durable. Every Batch is checked against what came
+// before it and against what really happened at the participants; every answer and phase-two request against what is
+// durable.
 type truth struct {
 	storage.Store
 	w       *world
@@ -83,8 +83,7 @@ func (r *record) parked() bool {
 	return false
 }
 
-// waits tells whether a branch belongs to a transaction that waits for an
-// operator.
+// waits reports whether a branch belongs to a transaction that waits for an operator.
 func (t *truth) waits(branchID int64) bool {
 	r := t.records[t.ids[branchID]]
 	return r != nil && r.parked() && r.state.Branch(branchID) != nil
@@ -231,7 +230,7 @@ func (t *truth) removed(r *record, batch *storage.Batch, b *storage.Branch) {
 	}
 }
 
-// mayHaveCommitted tells whether a branch whose client says that it failed has to be asked.
+// mayHaveCommitted reports whether a branch whose client says that it failed has to be asked.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
 
 // checkLocks checks I4 after a Batch: a commit releases everything at once, a
@@ -266,7 +265,7 @@ func decisionOf(s protocol.GlobalStatus) decision {
 // ask notes that a client asks for a decision.
 func (t *truth) ask(xid string, d decision) { t.about(xid).asked[d] = true }
 
-// ordered checks an order as it leaves a node.
+// ordered checks a phase-two request as it leaves a node.
 func (t *truth) ordered(order protocol.Message) {
 	o, d := orderOf(order)
 	xid := o.XID
@@ -281,10 +280,9 @@ func (t *truth) ordered(order protocol.Message) {
 	}
 }
 
-// inTurn checks that an order comes after those for the branches before it: a
-// commit takes the synchronous branches as they were registered and then the
-// others, a rollback takes all in the reverse order. In parallel worlds that
-// holds for the branches of each resource.
+// inTurn checks that a phase-two request comes after those for the branches before it: a commit takes the synchronous
+// branches as they were registered and then the others, a rollback takes all in the reverse order. In parallel worlds
+// that holds for the branches of each resource.
 func (t *truth) inTurn(r *record, id int64, d decision) {
 	branches := r.state.Branches
 	place := slices.IndexFunc(branches, func(b storage.Branch) bool { return b.ID == id })
@@ -306,8 +304,8 @@ func (t *truth) inTurn(r *record, id int64, d decision) {
 	}
 }
 
-// orderLife is how long an order may take to leave: as long as its answer is
-// awaited, and a place in the queue.
+// orderLife is how long a phase-two request may take to leave: as long as its answer is awaited, and a place in the
+// queue.
 const orderLife = 5*time.Second + time.Millisecond
 
 // answered checks an answer as it leaves a node.

@@ -209,7 +209,7 @@ func (st *step) drop(pick func(*storage.Branch) bool) {
 	}
 }
 
-// sendPhaseTwo sends the next orders of the state that the batch leads to.
+// sendPhaseTwo sends the next phase-two requests of the state that the batch leads to.
 func (st *step) sendPhaseTwo(rollback bool) {
 	orders := st.commitOrders
 	if rollback {

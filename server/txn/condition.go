@@ -115,7 +115,8 @@ var (
 	reportsRollbackRetry = reported("RollbackRetrying, TimeoutRollbackRetrying or UnKnown",
 		protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbackRetrying, protocol.StatusUnKnown)
 	reportsCommitRetry = reported("CommitRetrying", protocol.StatusCommitRetrying)
-	// A step that was under way when somebody had the saga rolled back ends like this. An engine undoes the saga when the order arrives.
+	// A step that was under way when somebody had the saga rolled back ends like this. An engine undoes the saga when
+	// the phase-two request arrives.
 	reportsTooLate = &condition{"the saga is being undone, and the reported status is Committed or CommitRetrying", func(st *step) bool {
 		s := st.s.Global.Status
 		undone := s == protocol.StatusRollbacking || s == protocol.StatusRollbackRetrying || s == protocol.StatusRollbackFailed && IsStopped(st.s)
@@ -135,7 +136,7 @@ func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	}}
 }
 
-// noOrders tells whether phase two of the transaction would be empty.
+// noOrders reports whether phase two of the transaction would be empty.
 func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
 	if isSaga(s) {
 		return false

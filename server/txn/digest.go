@@ -8,10 +8,9 @@ import (
 
 // digest is what the answers of a round amount to.
 type digest struct {
-	// done are branches that need no more orders.
+	// done are branches that need no more phase-two requests.
 	done []int64
-	// hopeless: a branch will never do as ordered; failed: an order has to be
-	// given again.
+	// hopeless: a branch will never do as requested; failed: a phase-two request has to be sent again.
 	hopeless, failed bool
 	// rest counts the branches that are left, sync those of them that are
 	// synchronous.
@@ -87,8 +86,8 @@ const (
 	branchAgain
 )
 
-// verdict judges one answer to an order. A status that is no answer to that
-// order counts as none: the order is given again.
+// verdict judges one answer to a phase-two request. A status that is no answer to that request counts as none: the
+// request is sent again.
 func (st *step) verdict(rollback bool, s protocol.BranchStatus) verdict {
 	switch {
 	case !rollback && s == protocol.BranchPhaseTwoCommitted,

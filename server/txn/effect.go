@@ -31,8 +31,7 @@ type Wait struct{}
 // Settled answers everybody who waits: the first round of phase two is over.
 type Settled struct{ Status protocol.GlobalStatus }
 
-// Send gives orders to resource managers, all at once, and gathers the answers
-// in one Answers event.
+// Send sends phase-two requests to resource managers, all at once, and gathers the answers in one Answers event.
 type Send struct {
 	Rollback bool
 	Orders   []Order
@@ -44,8 +43,7 @@ type Order struct {
 	protocol.BranchCommit
 	// ClientID is the channel that registered the branch.
 	ClientID string
-	// AnyApplication: a channel of another application with the same resource
-	// may carry the order out.
+	// AnyApplication: a channel of another application with the same resource may carry the phase-two request out.
 	AnyApplication bool
 }
 

@@ -31,7 +31,7 @@ type Register struct {
 	RequestKey string
 }
 
-// Report tells how phase one of a branch ended.
+// Report reports how phase one of a branch ended.
 type Report struct {
 	BranchID        int64
 	Status          protocol.BranchStatus
@@ -52,21 +52,21 @@ type Rollback struct {
 	Late bool
 }
 
-// SagaReport tells how a saga, which its client drives, stands; Only is as in Commit.
+// SagaReport reports how a saga, which its client drives, stands; Only is as in Commit.
 type SagaReport struct {
 	Status protocol.GlobalStatus
 	Only   string
 }
 
-// Answers carries what resource managers said to the orders of one round.
+// Answers carries what resource managers said to the phase-two requests of one round.
 type Answers struct {
-	// Rollback tells which order they answer.
+	// Rollback reports which phase-two request they answer.
 	Rollback bool
 	Answers  []Answer
 }
 
-// Answer is the end of one order. Status is BranchUnknown when no answer came,
-// or none that makes sense; Reason then says why.
+// Answer is the end of one phase-two request. Status is BranchUnknown when no answer came, or none that makes sense;
+// Reason then says why.
 type Answer struct {
 	BranchID int64
 	Status   protocol.BranchStatus
@@ -84,7 +84,7 @@ type Operate struct {
 	Branch int64
 	// Seen is the Version of the transaction that the person has seen; 0 is any.
 	Seen uint64
-	// Reachable: a process is connected that may carry out an order to the branch late.
+	// Reachable: a process is connected that may carry out a phase-two request to the branch late.
 	Reachable bool
 	// Record makes the notes that are stored with the step.
 	Record func(Deed) []storage.Note
@@ -94,7 +94,7 @@ type Operate struct {
 type Ask uint8
 
 const (
-	// AskRetry has the outstanding orders of phase two given now.
+	// AskRetry has the outstanding requests of phase two sent now.
 	AskRetry Ask = iota + 1
 	// AskStop ends the retries until AskResume.
 	AskStop

@@ -14,7 +14,7 @@ type mode struct {
 	// asynchronous: once commit is decided the branch cannot fail for a reason
 	// of business, so the caller need not wait for it.
 	asynchronous bool
-	// final: phase one did all that a commit needs, so no order follows
+	// final: phase one did all that a commit needs, so no phase-two request follows
 	// (org.apache.seata.server.transaction.saga.SagaAnnotationCore).
 	final bool
 	// anyApplication: every process with the resource can finish the branch.
@@ -37,7 +37,7 @@ func modeOf(t protocol.BranchType) (m mode, known bool) {
 	return modes[t], true
 }
 
-// isAsynchronous tells whether the branch commits asynchronously.
+// isAsynchronous reports whether the branch commits asynchronously.
 func isAsynchronous(b *storage.Branch) bool {
 	m, _ := modeOf(b.Type)
 	return m.asynchronous
@@ -47,11 +47,11 @@ func isAsynchronous(b *storage.Branch) bool {
 // (org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
 const sagaNamePrefix = "$Saga_"
 
-// sagaBranchID stands for the whole saga in the one order that drives it.
+// sagaBranchID stands for the whole saga in the one phase-two request that drives it.
 const sagaBranchID = protocol.WholeSaga
 
-// isSaga tells whether the client drives phase two of the transaction, which
-// it does as a whole (GlobalSession.isSaga).
+// isSaga reports whether the client drives phase two of the transaction, which it does as a whole
+// (GlobalSession.isSaga).
 func isSaga(s *storage.State) bool {
 	if len(s.Branches) > 0 {
 		return s.Branches[0].Type == protocol.TypeSaga
@@ -59,39 +59,37 @@ func isSaga(s *storage.State) bool {
 	return strings.HasPrefix(s.Global.Name, sagaNamePrefix)
 }
 
-// MayBeLost tells whether an undecided transaction could be forgotten, and nobody would have to undo or to complete anything. A saga
-// has a client who does, before it has any branch.
+// MayBeLost reports whether an undecided transaction could be forgotten, and nobody would have to undo or to complete
+// anything. A saga has a client who does, before it has any branch.
 func MayBeLost(s *storage.State) bool {
 	return phaseOf(s) == undecided && len(s.Branches) == 0 && !isSaga(s)
 }
 
-// nothingToDo tells whether a branch needs no order: its local part failed, or
-// it only read.
+// nothingToDo reports whether a branch needs no phase-two request: its local part failed, or it only read.
 func nothingToDo(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) ||
 		b.Status == protocol.BranchPhaseOneRDONLY && b.Type == protocol.TypeXA
 }
 
-// mayHaveCommitted tells whether a branch may have committed locally although its client says that it
-// failed. Clients of Java and seata-go say so of every COMMIT without a good answer, such as one whose connection
-// broke. The branch's undo record tells what is true, so the order is given. Our own clients look before they
-// say so; their registrations have a key.
+// mayHaveCommitted reports whether a branch may have committed locally although its client says that it failed. Clients
+// of Java and seata-go say so of every COMMIT without a good answer, such as one whose connection broke. The branch's
+// undo record tells what is true, so the phase-two request is sent. Our own clients look before they say so; their
+// registrations have a key.
 //
-// A failed XA branch gets no order, although its PREPARE may have succeeded in the same way. seata-go reports every local
-// rollback as a failure, and does not answer an order for a branch that its database does not have.
+// A failed XA branch gets no phase-two request, although its PREPARE may have succeeded in the same way. seata-go
+// reports every local rollback as a failure, and does not answer a request for a branch that its database does not
+// have.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
 
-// nothingToCommit tells whether a branch needs no order when its transaction
-// commits.
+// nothingToCommit reports whether a branch needs no phase-two request when its transaction commits.
 func nothingToCommit(b *storage.Branch) bool {
 	m, _ := modeOf(b.Type)
 	return m.final || nothingToDo(b)
 }
 
-// commitOrders are the orders to send next for a committed transaction: the
-// synchronous branches one at a time in the order of their registration, or with
-// Parallel the first of each resource, and after them all the asynchronous ones
-// at once.
+// commitOrders are the phase-two requests to send next for a committed transaction: the synchronous branches one at a
+// time in the order of their registration, or with Parallel the first of each resource, and after them all the
+// asynchronous ones at once.
 func (m *Machine) commitOrders(s *storage.State) []Order {
 	if isSaga(s) {
 		return []Order{sagaOrder(s, sagaBranchID)}
@@ -112,8 +110,8 @@ func (m *Machine) commitOrders(s *storage.State) []Order {
 	return orders
 }
 
-// rollbackOrders are the orders to send next for a transaction that rolls back:
-// the branch registered last, or with Parallel the last of each resource.
+// rollbackOrders are the phase-two requests to send next for a transaction that rolls back: the branch registered last,
+// or with Parallel the last of each resource.
 func (m *Machine) rollbackOrders(s *storage.State) []Order {
 	if isSaga(s) {
 		return []Order{sagaOrder(s, sagaBranchID)}
@@ -127,7 +125,7 @@ func (m *Machine) rollbackOrders(s *storage.State) []Order {
 	return orders
 }
 
-// mayJoin tells whether a branch may be ordered at once with those before it.
+// mayJoin reports whether a branch may be ordered at once with those before it.
 func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 	if len(orders) > 0 && !m.Parallel {
 		return false
@@ -161,7 +159,7 @@ func sagaOrder(s *storage.State, branch int64) Order {
 	}}}
 }
 
-// Receiver tells who gets an order to a branch, in the terms of coordinator.Dispatcher.
+// Receiver reports who gets a phase-two request to a branch, in the terms of coordinator.Dispatcher.
 func Receiver(s *storage.State, b *storage.Branch) (resourceID, clientID string, anyApplication bool) {
 	o := order(s, b)
 	if isSaga(s) {

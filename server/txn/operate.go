@@ -10,9 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// operations are what an operator may do to a transaction that is decided, in whatever phase.
-// None changes the decision, and none forgets a branch whose participant may still act on an
-// order.
+// operations are what an operator may do to a transaction that is decided, in whatever phase. None changes the
+// decision, and none forgets a branch whose participant may still act on a phase-two request.
 var operations = []transition{
 	{on: onOperate, when: movedOn, do: []action{refuseMoved}},
 	{on: onOperate, when: continuesEmpty, do: []action{finishContinued, record, settle, replyAfter}},
@@ -42,7 +41,7 @@ func (st *step) asked() Ask {
 	return e.Ask
 }
 
-// resumes tells whether the operator wants the orders of phase two given, and they can be.
+// resumes reports whether the operator wants the requests of phase two sent, and they can be.
 func (st *step) resumes() bool {
 	wanted := st.asked() == AskRetry && !IsStopped(st.s) || st.asked() == AskResume && IsStopped(st.s)
 	return wanted && decided(st.s)
@@ -56,18 +55,18 @@ func (st *step) resolved() *storage.Branch {
 	return st.s.Branch(st.event.(Operate).Branch)
 }
 
-// verifiedByService tells whether the participant itself finds out if the branch is put right, when it gets
-// the order again: under AT by its undo record, under XA by the database's list of branches.
+// verifiedByService reports whether the participant itself finds out if the branch is put right, when it gets the
+// phase-two request again: under AT by its undo record, under XA by the database's list of branches.
 func verifiedByService(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeXA || b.Type == protocol.TypeAT && !Commits(s)
 }
 
-// harmless tells whether a late order to the branch can undo nothing.
+// harmless reports whether a late phase-two request to the branch can undo nothing.
 func harmless(s *storage.State, b *storage.Branch) bool {
 	return b.Type == protocol.TypeAT && Commits(s) // it deletes the undo record
 }
 
-// inTurn tells whether the branch is among those that get the next orders.
+// inTurn reports whether the branch is among those that get the next phase-two requests.
 func (st *step) inTurn(b *storage.Branch) bool {
 	orders := st.rollbackOrders
 	if Commits(st.s) {
@@ -76,7 +75,7 @@ func (st *step) inTurn(b *storage.Branch) bool {
 	return slices.ContainsFunc(orders(st.s), func(o Order) bool { return o.BranchID == b.ID })
 }
 
-// mayForget tells whether the branch can be forgotten on the operator's word.
+// mayForget reports whether the branch can be forgotten on the operator's word.
 func (st *step) mayForget(b *storage.Branch) bool {
 	return b != nil && !verifiedByService(st.s, b) && (harmless(st.s, b) || !st.event.(Operate).Reachable)
 }
@@ -224,17 +223,16 @@ func (st *step) unresolvable() (why, remedy string) {
 		"UPDATE tcc_fence_log SET status = %d WHERE xid = '%s' AND branch_id = %d", end, st.s.XID, b.ID)
 }
 
-// fenced is in the data of a branch that has a record in the fence table, whose status says how
-// the branch ended: a late order then changes nothing.
+// fenced is in the data of a branch that has a record in the fence table, whose status says how the branch ended: a
+// late phase-two request then changes nothing.
 const (
 	fenced          = `"useTCCFence":true`
 	fenceCommitted  = 2
 	fenceRolledBack = 3
 )
 
-// IsStopped tells whether an operator has stopped the retries of a decided transaction. It is
-// stored as one that has failed, which other programs and earlier versions leave alone, and its
-// attempts as their complement.
+// IsStopped reports whether an operator has stopped the retries of a decided transaction. It is stored as one that has
+// failed, which other programs and earlier versions leave alone, and its attempts as their complement.
 func IsStopped(s *storage.State) bool {
 	return phaseOf(s) == parked && (s.Global.Attempts < 0 || continued(s.Global.Status) != s.Global.Status && isStop(s.Global.Status))
 }
@@ -277,10 +275,10 @@ func continued(s protocol.GlobalStatus) protocol.GlobalStatus {
 
 func outcomeOfAny(s protocol.GlobalStatus) protocol.GlobalStatus { return outcomeOf(continued(s)) }
 
-// decided tells whether it is known how the transaction was decided.
+// decided reports whether it is known how the transaction was decided.
 func decided(s *storage.State) bool { return InPhaseTwo(continued(s.Global.Status)) }
 
-// Commits tells whether a decided transaction was committed.
+// Commits reports whether a decided transaction was committed.
 func Commits(s *storage.State) bool { return phaseOfStatus(continued(s.Global.Status)) == committing }
 
 // Version is a number that changes with what an operator decides by: the phase of the

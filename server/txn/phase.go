@@ -66,26 +66,25 @@ func phaseOf(s *storage.State) phase {
 	return phaseOfStatus(s.Global.Status)
 }
 
-// InPhaseTwo tells whether a decided transaction has orders to give, now or
-// later.
+// InPhaseTwo reports whether a decided transaction has phase-two requests to send, now or later.
 func InPhaseTwo(status protocol.GlobalStatus) bool {
 	p := phaseOfStatus(status)
 	return p == committing || p == rollingBack
 }
 
-// Unawaited tells whether nobody waits for what becomes of a transaction: its commit was answered with the decision, which has released
-// all its locks.
+// Unawaited reports whether nobody waits for what becomes of a transaction: its commit was answered with the decision,
+// which has released all its locks.
 func Unawaited(s *storage.State) bool {
 	return !s.Finished() && s.Global.Status == protocol.StatusAsyncCommitting
 }
 
-// Lingers tells whether a transaction has used up half of its time without a decision. Of a saga its application knows for what it
-// waits, which may be a person.
+// Lingers reports whether a transaction has used up half of its time without a decision. Of a saga its application
+// knows for what it waits, which may be a person.
 func Lingers(s *storage.State, now int64) bool {
 	return phaseOf(s) == undecided && !isSaga(s) && 2*(now-s.Global.BeganAt) > int64(s.Global.TimeoutMillis)
 }
 
-// Parked tells whether a transaction waits for an operator.
+// Parked reports whether a transaction waits for an operator.
 func Parked(s *storage.State) bool { return phaseOf(s) == parked }
 
 // retrying is the status of a decided transaction whose round has failed.
@@ -101,7 +100,7 @@ func retrying(s protocol.GlobalStatus) protocol.GlobalStatus {
 	return s
 }
 
-// timedOut tells whether the time-out decided the rollback.
+// timedOut reports whether the time-out decided the rollback.
 func timedOut(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusTimeoutRollbacking || s == protocol.StatusTimeoutRollbackRetrying ||
 		s == protocol.StatusTimeoutRollbacked
@@ -131,8 +130,7 @@ func failureOf(s protocol.GlobalStatus) protocol.GlobalStatus {
 	}
 }
 
-// RollingBack tells whether a rollback has been decided and is not done, or
-// failed.
+// RollingBack reports whether a rollback has been decided and is not done, or failed.
 func RollingBack(status protocol.GlobalStatus) bool {
 	return phaseOfStatus(status) == rollingBack
 }

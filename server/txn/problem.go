@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Problem is why a branch has not carried out its last order.
+// Problem is why a branch has not carried out its last phase-two request.
 type Problem struct {
 	// Branch is 0 if the problem is the whole transaction's.
 	Branch int64
@@ -30,7 +30,7 @@ func (p Problem) Why() string {
 	return "the service answered its order with " + p.Status.String() + " and gave no reason: its log may have one"
 }
 
-// Final tells whether the participant has said that repeating the order cannot help.
+// Final reports whether the participant has said that repeating the phase-two request cannot help.
 func (p Problem) Final() bool {
 	return p.Status == protocol.BranchPhaseTwoRollbackFailedUnretryable || p.Status == protocol.BranchPhaseTwoCommitFailedUnretryable
 }
@@ -47,15 +47,15 @@ const (
 	problemColon = ": "
 	furtherLine  = "\n\t"
 
-	// maxProblem bounds the text of a branch whose order is given again, and maxEvidence that
-	// of all: every step of the transaction stores it. A branch that waits for an operator may
-	// fill all of it, since the text says which rows differ.
+	// maxProblem bounds the text of a branch whose phase-two request is sent again, and maxEvidence that of all: every
+	// step of the transaction stores it. A branch that waits for an operator may fill all of it, since the text says
+	// which rows differ.
 	maxProblem  = 600
 	maxEvidence = 12_000
 )
 
-// Problems reads why the branches of a transaction have not done as they were ordered. Those of
-// branches that are done by now are left out.
+// Problems reads why the branches of a transaction have not done as requested. Those of branches that are done by now
+// are left out.
 func Problems(s *storage.State) []Problem {
 	if s.Finished() {
 		return nil
@@ -119,7 +119,7 @@ func (p Problem) stored() string {
 	return problemHead + strconv.FormatInt(p.Branch, 10) + problemAt + time.UnixMilli(p.At).UTC().Format(time.RFC3339) + problemColon + text
 }
 
-// problemOf is what an answer tells that is not what was ordered.
+// problemOf is what an answer tells that is not what was requested.
 func (st *step) problemOf(a Answer, v verdict) Problem {
 	limit := maxProblem
 	if v == branchHopeless {

@@ -177,14 +177,14 @@ func checkOperation(t *rapid.T, before, after *storage.State, b *storage.Batch, 
 	}
 }
 
-// vouched tells whether a person has put the branch right, and no late order can undo that.
+// vouched reports whether a person has put the branch right, and no late order can undo that.
 func vouched(e Event, b *storage.Branch, way string) bool {
 	op, _ := e.(Operate)
 	return op.Ask == AskResolve && op.Branch == b.ID && b.Type != protocol.TypeXA &&
 		(b.Type == protocol.TypeAT && way == "commit" || b.Type != protocol.TypeAT && !op.Reachable)
 }
 
-// obeyed tells whether the event says that the branch did as it was ordered.
+// obeyed reports whether the event says that the branch did as it was ordered.
 func obeyed(e Event, id int64, rollback bool, s *storage.State) bool {
 	answers, ok := e.(*Answers)
 	if !ok || answers.Rollback != rollback {

@@ -221,9 +221,8 @@ func (st *step) sealed() *storage.Batch {
 	return st.batch
 }
 
-// Status is what the transaction answers to a question for its status:
-// Finished when nobody knows it, StopCommitOrCommitRetry or StopRollbackOrRollbackRetry while an
-// operator has stopped its retries.
+// Status is what the transaction answers to a query for its status: Finished when nobody knows it,
+// StopCommitOrCommitRetry or StopRollbackOrRollbackRetry while an operator has stopped its retries.
 func Status(s *storage.State) protocol.GlobalStatus {
 	switch {
 	case s.Finished():

@@ -112,7 +112,7 @@ func (r *Remover) shrink(path string) (err error) {
 	return nil
 }
 
-// pause pauses, and tells whether the store goes on.
+// pause pauses, and reports whether the store goes on.
 func (r *Remover) pause() bool {
 	select {
 	case <-r.closing:

@@ -31,8 +31,8 @@ func Replace(path string, content []byte) error {
 // sectorBytes is the least that a disk writes whole or not at all.
 const sectorBytes = 512
 
-// Overwrite is Replace for a full disk: it writes a file of JSON or of lines in its place, which has room. Both contents must
-// fit into a sector, so that a crash leaves one of them.
+// Overwrite is Replace for a full disk: it writes a file of JSON or of lines in its place, which has space. Both
+// contents must fit into a sector, so that a crash leaves one of them.
 func Overwrite(path string, content []byte) error {
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

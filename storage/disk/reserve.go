@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// NearReserve is how many times the reserve should be free at least, so that somebody can make room in time.
+// NearReserve is how many times the reserve should be free at least, so that somebody can make space in time.
 const NearReserve = 4
 
-// Reserve tells whether a disk has less free space than it should. It asks at most once a second, and logs when the answer
-// changes: what is refused meanwhile only its clients would hear of.
+// Reserve reports whether a disk has less free space than it should. It asks at most once a second, and logs when the
+// answer changes: what is refused meanwhile only its clients would hear of.
 type Reserve struct {
 	dir     string
 	bytes   int64
@@ -27,7 +27,7 @@ func NewReserve(dir string, bytes int64, log *slog.Logger) *Reserve {
 // Bytes is the size of the reserve.
 func (r *Reserve) Bytes() int64 { return r.bytes }
 
-// Low tells whether less than the reserve is free.
+// Low reports whether less than the reserve is free.
 func (r *Reserve) Low() bool {
 	if r.bytes < 0 {
 		return false

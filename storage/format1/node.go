@@ -81,7 +81,7 @@ func (n *Node) scanSnapshot() error {
 	return file.check()
 }
 
-// take takes note of an entry.
+// take records an entry.
 func (n *Node) take(e *Entry) (err error) {
 	if e.Kind == configuration {
 		if e.Index > 1 {
@@ -201,7 +201,7 @@ func (r *readPass) again() *readPass {
 	return &readPass{dir: r.dir, identity: r.identity, snapshots: r.snapshots, meta: r.meta, chain: chain{snapshotIndex: r.chain.snapshotIndex, held: r.chain.held}}
 }
 
-// at tells how far the file that is read now is read.
+// at reports how far the file that is read now is read.
 func (r *readPass) at(offset int64) {
 	if r.progress != nil {
 		r.progress(min(r.done+offset, r.total), r.total)

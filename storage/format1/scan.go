@@ -150,7 +150,7 @@ func (s *scan) show(f *segmentFile, offset int64) error {
 	return s.visit(f, offset, &e)
 }
 
-// isIndex tells whether an index frame's array is what was found.
+// isIndex reports whether an index frame's array is what was found.
 func (s *scan) isIndex(array []byte) bool {
 	if len(array) != 4*len(s.offsets) {
 		return false

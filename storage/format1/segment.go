@@ -125,7 +125,7 @@ type foundEntry struct {
 	bad    error
 }
 
-// readBatch reads the batch at offset into f.batch and tells whether it is whole.
+// readBatch reads the batch at offset into f.batch and reports whether it is whole.
 func (f *segmentFile) readBatch(offset int64) (bool, error) {
 	b := &f.batch
 	*b = batch{entries: b.entries[:0]}

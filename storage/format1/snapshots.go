@@ -68,7 +68,8 @@ type server struct {
 	ID, Address string
 }
 
-// describes tells whether meta.json, which has no checksum, goes with the name and this node; with an empty id with any.
+// describes reports whether meta.json, which has no checksum, goes with the name and this node; with an empty id with
+// any.
 func (m *snapshotMeta) describes(s snapshotName, nodeID string) bool {
 	votes := func(s server) bool { return (nodeID == "" || s.ID == nodeID) && s.Suffrage == 0 }
 	return m.ID == s.name && m.Term == s.term && m.Index == s.index &&

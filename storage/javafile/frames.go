@@ -96,8 +96,8 @@ func frame(r io.Reader, left int64, body *[]byte) (rec *record, n int64, err err
 	return rec, n, err
 }
 
-// isTorn tells whether what is left of a file may be a write that was not finished, of a record with n bytes, or zeros: a crash of
-// the machine may leave such an end.
+// isTorn reports whether what is left of a file may be a write that was not finished, of a record with n bytes, or
+// zeros: a crash of the machine may leave such an end.
 func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	left := size - at
 	if left < lengthBytes || 0 < n && n <= maxRecord && left <= maxTorn {
@@ -112,7 +112,7 @@ func isTorn(in io.ReaderAt, at, n, size int64) bool {
 	return true
 }
 
-// isRecord tells whether the bytes between two offsets are a whole record without its length.
+// isRecord reports whether the bytes between two offsets are a whole record without its length.
 func isRecord(in io.ReaderAt, from, to int64) bool {
 	if to <= from || to-from > maxRecord {
 		return false

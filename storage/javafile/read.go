@@ -154,7 +154,7 @@ func find(dir string) (string, error) {
 	return "", fmt.Errorf("%w in %s alone: there are several, such as %s; name one", ErrNoStore, dir, found[0])
 }
 
-// hasFiles tells whether dir has either of the files.
+// hasFiles reports whether dir has either of the files.
 func hasFiles(dir string) bool {
 	return slices.ContainsFunc([]string{currentName, historyName}, func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))

@@ -198,9 +198,8 @@ func gaveUp(s protocol.GlobalStatus) string {
 	return "a Java coordinator left this transaction as " + s.String() + ", and it was imported from that coordinator's file store"
 }
 
-// keepsLocks tells whether a transaction with the status holds its row locks: until
-// the commit is decided, and else until the rollback is done (SessionHolder.reload,
-// GlobalSession.clean).
+// keepsLocks reports whether a transaction with the status holds its row locks: until the commit is decided, and else
+// until the rollback is done (SessionHolder.reload, GlobalSession.clean).
 func keepsLocks(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusBegin, protocol.StatusRollbacking, protocol.StatusRollbackRetrying,

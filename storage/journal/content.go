@@ -48,8 +48,8 @@ func (c *content) record(offset int64) (record, error) {
 	return parse(c.data[offset:])
 }
 
-// cutShort tells whether an incomplete append at an offset reaches beyond the end of the file. One that a crash has interrupted does
-// not: a file has its whole size before anything is written to it.
+// cutShort reports whether an incomplete append at an offset reaches beyond the end of the file. One that a crash has
+// interrupted does not: a file has its whole size before anything is written to it.
 func (c *content) cutShort(offset int64) bool {
 	if offset >= c.used {
 		return false

@@ -10,7 +10,7 @@ type location struct {
 	size    uint32 // without the zeros at its end
 }
 
-// index tells where each entry is.
+// index reports where each entry is.
 type index struct {
 	base   Base
 	places []location // of the entries after base

@@ -41,7 +41,7 @@ func (l *Looked) Bytes() (size int64) {
 }
 
 // Beyond returns the last whole entry behind the damage, if there is one. It is of no use without those before it, and
-// tells how much is lost.
+// reports how much is lost.
 func (l *Looked) Beyond() (last raftpb.Entry) {
 	numbers, _ := listSegments(l.disk) // as before
 	var c content

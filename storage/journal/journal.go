@@ -78,7 +78,7 @@ func (j *Journal) Append(state raftpb.HardState, entries []raftpb.Entry) error {
 // be durable.
 func (j *Journal) Reset(state raftpb.HardState, base Base) error { return j.write(state, &base, nil) }
 
-// write appends records to the last segment, or to a new one if that may have no room for all of them.
+// write appends records to the last segment, or to a new one if that may have no space for all of them.
 func (j *Journal) write(state raftpb.HardState, reset *Base, entries []raftpb.Entry) error {
 	if j.failed != nil {
 		return j.failed

@@ -46,7 +46,7 @@ func (m *model) clone() *model {
 	return &c
 }
 
-// has tells whether a journal has what the model has. It may know older entries, too.
+// has reports whether a journal has what the model has. It may know older entries, too.
 func (m *model) has(j *journal.Journal) error {
 	if j.State() != m.state || j.Last() != m.last() || j.First() > m.base+1 {
 		return fmt.Errorf("state %v, entries %d to %d; want state %v, entries %d to %d", j.State(), j.First(), j.Last(), m.state, m.base+1, m.last())

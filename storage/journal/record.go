@@ -15,7 +15,7 @@ import (
 //	8  checksum of the record before it, in the same or the last segment
 //	12 checksum of the head up to here and of the payload
 //
-// So each record can be checked by itself, and tells which one comes before it.
+// So each record can be checked by itself, and reports which one comes before it.
 const (
 	headBytes = 16
 	alignment = 8

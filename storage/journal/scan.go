@@ -123,7 +123,7 @@ func (s *scan) segment(from *segment, oldest bool) (ending, error) {
 	return end, nil
 }
 
-// take takes in a record, and tells what is wrong with it.
+// take takes in a record, and reports what is wrong with it.
 func (s *scan) take(r *record, p location, begins bool) (wrong string) {
 	j := s.journal
 	f := fields{data: r.payload}

@@ -116,7 +116,7 @@ func (mine *Hello) refusal(theirs *Hello) error {
 	return fmt.Errorf("%w: %s", ErrRefused, theirs.Refused)
 }
 
-// check tells what is wrong with a caller.
+// check reports what is wrong with a caller.
 func (mine *Hello) check(theirs *Hello) error {
 	switch {
 	case theirs.Process == mine.Process:

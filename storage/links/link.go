@@ -20,7 +20,8 @@ import (
 type link struct {
 	of  *Links
 	end context.CancelFunc
-	// waiting has the messages for the node, and bytes is their size. Raft sends those again for which there is no room.
+	// waiting has the messages for the node, and bytes is their size. Raft sends those again for which there is no
+	// space.
 	waiting chan quorum.Message
 	bytes   atomic.Int64
 	// beats has the leader's heartbeats, which overtake everything else; aside: they also have a connection of their own.
@@ -47,7 +48,7 @@ const (
 	maxPause = time.Second
 )
 
-// put queues a message if there is room. The caller has of.mu.
+// put queues a message if there is space. The caller has of.mu.
 func (k *link) put(m quorum.Message) bool {
 	if m.Type == raftpb.MsgHeartbeat {
 		select {
@@ -214,7 +215,7 @@ type entries struct {
 	queued      int // so many messages had come when they were written
 }
 
-// isDuplicate tells whether the next message only repeats them.
+// isDuplicate reports whether the next message only repeats them.
 func (e *entries) isDuplicate(m *quorum.Message) bool {
 	early := e.queued > 0
 	e.queued = max(0, e.queued-1)

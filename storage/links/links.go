@@ -23,7 +23,7 @@ import (
 type Node interface {
 	// Hello is what the node says of itself now.
 	Hello() Hello
-	// Admit tells why another node is not wanted, or returns nil.
+	// Admit reports why another node is not wanted, or returns nil.
 	Admit(*Hello) error
 	// Adopt has a node without a log take part in one, which is durable when Adopt returns. It is an error if the
 	// node has a part of another one.
@@ -86,7 +86,7 @@ type Peer struct {
 	Calls int
 }
 
-// Peers tells how the others stand, in the order of their names.
+// Peers reports how the others stand, in the order of their names.
 func (l *Links) Peers() (all []Peer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -173,7 +173,7 @@ func (l *Links) Ask(ctx context.Context, to Member, duty Duty) (Hello, error) {
 	return theirs, err
 }
 
-// Itself tells whether an answer comes from this very process.
+// Itself reports whether an answer comes from this very process.
 func (l *Links) Itself(theirs *Hello) bool { return theirs.Process == l.process }
 
 // dialPeer connects to a node and performs the handshake.
@@ -348,7 +348,7 @@ func (l *Links) called(theirs *Hello, change int) {
 	}
 }
 
-// hasEnded tells whether an error is that of a connection that the other end or the network has ended.
+// hasEnded reports whether an error is that of a connection that the other end or the network has ended.
 func hasEnded(err error) bool {
 	var of net.Error
 	return errors.As(err, &of) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, net.ErrClosed)

@@ -22,7 +22,7 @@ const (
 	whole = "whole\n"
 )
 
-// sendSnapshot tells whether the other node has the snapshot.
+// sendSnapshot reports whether the other node has the snapshot.
 func (l *Links) sendSnapshot(ctx context.Context, to Member, m *quorum.Message) bool {
 	err := l.copySnapshot(ctx, to, m)
 	if err != nil && ctx.Err() == nil && l.isNews("a snapshot for "+to.Name) {

@@ -38,7 +38,8 @@ var seed = maphash.MakeSeed()
 
 func hash(row string) uint64 { return maphash.String(seed, row) }
 
-// isBulk tells whether the rows of a new branch are to be kept as a whole. Where a name has a ^ a row is not where the lock key says.
+// isBulk reports whether the rows of a new branch are to be kept as a whole. Where a name has a ^ a row is not where
+// the lock key says.
 func (l *lockTable) isBulk(b *storage.Branch) bool {
 	size := len(b.LockKey)
 	if size < l.bulkFrom {
@@ -101,7 +102,7 @@ func (s *rowSet) row(slot uint64) string {
 	return rest
 }
 
-// is tells whether a slot stands for a row.
+// is reports whether a slot stands for a row.
 func (s *rowSet) is(slot uint64, row string) bool {
 	rest := s.lockKey[uint32(slot)-1:]
 	return strings.HasPrefix(rest, row) && (len(rest) == len(row) || rest[len(row)] == ',' || rest[len(row)] == ';')

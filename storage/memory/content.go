@@ -67,8 +67,8 @@ func (c *content) find(x string) (*txn, int64) {
 	return nil, id
 }
 
-// check answers what apply would, as far as it depends on other batches. A transaction that is not there may begin with a
-// batch that is still on its way.
+// check reports what apply would, as far as it depends on other batches. A transaction that is not there may begin with
+// a batch that is still on its way.
 func (c *content) check(b *storage.Batch) error {
 	t, id := c.find(b.XID)
 	if t == nil && c.hasTombstone(id) || t != nil && t.state.Revision != b.Revision {
@@ -77,7 +77,8 @@ func (c *content) check(b *storage.Batch) error {
 	return c.checkLocks(t, b)
 }
 
-// checkLocks tells why the branches that b adds to t, which is nil before it begins, cannot have the rows that they lock.
+// checkLocks reports why the branches that b adds to t, which is nil before it begins, cannot have the rows that they
+// lock.
 func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	for i := range b.Add {
 		branch := &b.Add[i]
@@ -103,8 +104,7 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 	return nil
 }
 
-// hasTombstone tells whether id has a tombstone. An id later than all that were ever seen
-// has none.
+// hasTombstone reports whether id has a tombstone. An id later than all that were ever seen has none.
 func (c *content) hasTombstone(id int64) bool {
 	return storage.LaterID(c.lastID, id) == c.lastID && c.tombstones.find(id) != 0
 }

@@ -184,7 +184,7 @@ func lockOf(t *txn, branch int64) storage.Lock {
 	return storage.Lock{XID: t.state.XID, BranchID: branch, Status: t.state.Global.Status}
 }
 
-// names tells whether the lock key of a branch names a row.
+// names reports whether the lock key of a branch names a row.
 func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) {
 	if k := l.bulks[b.ID]; k != nil {
 		set := k.sets[at]

@@ -14,7 +14,7 @@ import (
 // note is where a note is kept.
 type note struct{ kind, key string }
 
-// isNotes tells whether a Batch has only notes.
+// isNotes reports whether a Batch has only notes.
 func isNotes(b *storage.Batch) bool {
 	return len(b.Notes) > 0 && b.XID == "" && b.Global == nil && len(b.Add) == 0 && b.Finish == nil
 }

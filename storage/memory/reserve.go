@@ -51,8 +51,8 @@ func liveBytes() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// Refuse returns nil if there is room for what b adds, or an error that wraps storage.ErrFull. Ask for batches that begin
-// a transaction or add branches; others make room.
+// Refuse returns nil if there is space for what b adds, or an error that wraps storage.ErrFull. Ask for batches that
+// begin a transaction or add branches; others make space.
 func (r *Reserve) Refuse(b *storage.Batch) error {
 	now := time.Now().UnixNano()
 	// It is further away than that when the clock was set back, perhaps by hours.

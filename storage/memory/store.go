@@ -91,7 +91,7 @@ func (s *Store) ApplyAll(batches []*storage.Batch, errs []error) {
 	}
 }
 
-// Check answers why Apply would refuse b even after batches that are on their way, and changes nothing.
+// Check reports why Apply would refuse b even after batches that are on their way, and changes nothing.
 func (s *Store) Check(b *storage.Batch) error {
 	s.prepare(b)
 	s.mu.RLock()
@@ -117,7 +117,7 @@ func (s *Store) prepare(b *storage.Batch) {
 	}
 }
 
-// open answers why nothing can be read now, or nil; the caller holds mu.
+// open reports why nothing can be read now, or nil; the caller holds mu.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed {
 		return storage.ErrClosed

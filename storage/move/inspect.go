@@ -22,8 +22,8 @@ type Content struct {
 	Statuses map[string]int64 `json:"statuses"`
 }
 
-// Look tells what Copy would copy at a time, in milliseconds since 1970, and refuses an unfinished copy as Copy does. Meanwhile
-// progress tells whether the store answers.
+// Look reports what Copy would copy at a time, in milliseconds since 1970, and refuses an unfinished copy as Copy does.
+// Meanwhile progress reports whether the store answers.
 func Look(ctx context.Context, store storage.Movable, now int64, progress *Progress) (Content, error) {
 	progress.enter(lookAtSource, 0)
 	p := &retryingStore{store, "source", defaultPatience, progress}

@@ -2,7 +2,7 @@ package move
 
 import "sync"
 
-// Progress tells how far a copy is. It is safe for concurrent use.
+// Progress reports how far a copy is. It is safe for concurrent use.
 type Progress struct {
 	mu   sync.Mutex
 	step Step

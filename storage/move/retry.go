@@ -60,15 +60,15 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 	}
 }
 
-// isTransient tells whether an error may be gone when the store is asked again.
+// isTransient reports whether an error may be gone when the store is asked again.
 func isTransient(err error) bool {
 	is := func(cause error) bool { return errors.Is(err, cause) }
 	return slices.ContainsFunc([]error{storage.ErrUnavailable, storage.ErrUnknown, context.DeadlineExceeded}, is) &&
 		!slices.ContainsFunc([]error{storage.ErrDamaged, storage.ErrLasting}, is)
 }
 
-// Apply implements storage.Store for Batches that write something whole. One whose outcome was unknown may be there when it comes
-// again: the comparison tells whether that is what was written.
+// Apply implements storage.Store for Batches that write something whole. One whose outcome was unknown may be there
+// when it comes again: the comparison reports whether that is what was written.
 func (p *retryingStore) Apply(ctx context.Context, b *storage.Batch) error {
 	unknown := false
 	return p.retry(ctx, func() error {

@@ -73,7 +73,7 @@ func (p *promises) echo(to, term uint64) time.Duration {
 	return p.asked
 }
 
-// isSoleVoter tells whether nobody else can lead.
+// isSoleVoter reports whether nobody else can lead.
 func (n *Node) isSoleVoter() bool {
 	members := &n.applied.Members
 	return len(members.Voters) == 1 && members.Voters[0] == n.config.ID && len(members.VotersOutgoing) == 0

@@ -30,13 +30,13 @@ func (n *Node) ChangeMembers(changes ...raftpb.ConfChangeSingle) error {
 	return nil
 }
 
-// confChangePending tells whether a change of members is under way.
+// confChangePending reports whether a change of members is under way.
 func (n *Node) confChangePending() bool {
 	return n.changing || len(n.applied.Members.VotersOutgoing) > 0
 }
 
-// Settled tells whether no change of members is under way, and all who vote know of the last one but those that are silent. Until then this
-// leader must not be stopped: the others might need the votes of nodes that have left.
+// Settled reports whether no change of members is under way, and all who vote know of the last one but those that are
+// silent. Until then this leader must not be stopped: the others might need the votes of nodes that have left.
 func (n *Node) Settled() bool {
 	away := n.Silent()
 	return !n.confChangePending() && !slices.ContainsFunc(n.applied.Members.Voters, func(id uint64) bool {

@@ -16,18 +16,18 @@ type Message struct {
 	Echo time.Duration
 }
 
-// FromLeader tells whether only the leader of a term sends such a message.
+// FromLeader reports whether only the leader of a term sends such a message.
 func FromLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgApp || t == raftpb.MsgHeartbeat || t == raftpb.MsgSnap
 }
 
-// toLeader tells whether a message answers one of the leader's.
+// toLeader reports whether a message answers one of the leader's.
 func toLeader(t raftpb.MessageType) bool {
 	return t == raftpb.MsgAppResp || t == raftpb.MsgHeartbeatResp
 }
 
-// needsDurableState tells whether a message promises something that must be durable first. Whatever else a
-// node has to say may leave while its own disk is still at work: the entries, for the others.
+// needsDurableState reports whether a message promises something that must be durable first. Whatever else a node has
+// to say may leave while its own disk is still at work: the entries, for the others.
 func needsDurableState(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MsgAppResp, raftpb.MsgVoteResp, raftpb.MsgPreVoteResp:
@@ -40,13 +40,14 @@ func needsDurableState(t raftpb.MessageType) bool {
 	return false
 }
 
-// betweenNodes tells whether nodes send each other such a message. Raft's library would also take others, such as a
+// betweenNodes reports whether nodes send each other such a message. Raft's library would also take others, such as a
 // request to give the lead away, of which the leader's lease would not know.
 func betweenNodes(t raftpb.MessageType) bool {
 	return needsDurableState(t) || FromLeader(t) || t == raftpb.MsgTimeoutNow
 }
 
-// isUnforcedVoteRequest tells whether a message asks for a vote though the leader has not given its lead to the sender.
+// isUnforcedVoteRequest reports whether a message asks for a vote though the leader has not given its lead to the
+// sender.
 func isUnforcedVoteRequest(m *Message) bool {
 	return (m.Type == raftpb.MsgVote || m.Type == raftpb.MsgPreVote) && string(m.Context) != "CampaignTransfer"
 }

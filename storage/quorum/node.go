@@ -66,8 +66,7 @@ const (
 const (
 	electionTicks  = 20
 	heartbeatTicks = 2
-	// maxTicks bounds what a node makes up for after it stood still. Messages that have come in
-	// the meantime count first.
+	// maxTicks bounds what a node makes up for after it stalled. Messages that have come in the meantime count first.
 	maxTicks = 2
 
 	maxMessageBytes = 1 << 20
@@ -207,7 +206,7 @@ func (n *Node) Unreachable(id uint64) {
 	}
 }
 
-// SnapshotSent tells whether another node has got the snapshot that a message was about.
+// SnapshotSent reports whether another node has got the snapshot that a message was about.
 func (n *Node) SnapshotSent(to uint64, arrived bool) {
 	status := raft.SnapshotFailure
 	if arrived {
@@ -231,13 +230,14 @@ func (n *Node) Behind(behind map[uint64]uint64) {
 	})
 }
 
-// WantsSnapshot tells whether another node needs a snapshot, and there is none that it would take.
+// WantsSnapshot reports whether another node needs a snapshot, and there is none that it would take.
 func (n *Node) WantsSnapshot() bool { return n.snapshotWanted }
 
 // Snapshot is the end of the newest one.
 func (n *Node) Snapshot() journal.Base { return n.snapshot }
 
-// Compact takes note of a durable snapshot, and forgets the log up to the one before it: a node that has missed less needs none.
+// Compact records a durable snapshot, and forgets the log up to the one before it: a node that has missed less needs
+// none.
 func (n *Node) Compact(snapshot journal.Base) error {
 	before := n.snapshot
 	n.snapshotWanted = false

@@ -265,7 +265,7 @@ func (m *member) Send(msg Message) {
 	}
 }
 
-// durable tells whether the node's disk has what a message says.
+// durable reports whether the node's disk has what a message says.
 func (m *member) durable(msg *Message) bool {
 	state, last := m.log.State(), m.log.Last()
 	switch msg.Type {
@@ -283,7 +283,7 @@ func (m *member) durable(msg *Message) bool {
 	return true
 }
 
-// forgetsMembers tells whether the node knows of a change of members that its disk has only as a proposal.
+// forgetsMembers reports whether the node knows of a change of members that its disk has only as a proposal.
 func (m *member) forgetsMembers() bool {
 	written, known := max(m.log.State().Commit, m.log.Base().Index), min(m.node.state.Commit, m.log.Last())
 	if written >= known {

@@ -74,8 +74,8 @@ func (raftLogger) Panicf(format string, v ...any) { panic(contradiction(fmt.Spri
 // contradiction is why Raft's library cannot go on.
 type contradiction string
 
-// contradicts tells whether a leader has another entry than this node in a place up to which all is decided. Raft's library
-// would answer that it has the leader's.
+// contradicts reports whether a leader has another entry than this node in a place up to which all is decided. Raft's
+// library would answer that it has the leader's.
 func (n *Node) contradicts(m *Message) bool {
 	if m.Type != raftpb.MsgApp || m.Term < n.state.Term || m.Index > n.applied.Index {
 		return false

@@ -65,8 +65,8 @@ var refusals = []struct {
 	{"ERR max number of clients", absent},
 }
 
-// classifyError tells what an error means. Errors of the network after a connection was there
-// leave open what happened.
+// classifyError reports what an error means. Errors of the network after a connection was there leave open what
+// happened.
 func classifyError(err error) failure {
 	var answer goredis.Error
 	if errors.As(err, &answer) {

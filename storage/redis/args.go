@@ -12,7 +12,7 @@ type packedArgs struct {
 	n   uint32
 }
 
-// newWords leaves room for the head of the array.
+// newWords leaves space for the head of the array.
 func newWords() packedArgs { return packedArgs{buf: make([]byte, 5, 1500)} }
 
 // add adds the word that the parts make together.

@@ -90,8 +90,7 @@ func (s *Store) removeLists(ctx context.Context) (more bool, err error) {
 	return false, s.server.client.Load().Unlink(ctx, s.keys.seataLists()...).Err()
 }
 
-// adoptAll takes up what another program left under Seata's keys, and tells how many
-// transactions that was.
+// adoptAll takes up what another program left under Seata's keys, and reports how many transactions that was.
 func (s *Store) adoptAll(ctx context.Context) (found int, err error) {
 	for status := protocol.StatusUnKnown; status <= allStatuses; status++ {
 		n, err := s.takeUpList(ctx, s.keys.status(status))

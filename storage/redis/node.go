@@ -17,10 +17,9 @@ import (
 // for too long. It must not go on; started again it takes a new one.
 var ErrLeaseLost = shared.ErrLeaseLost
 
-// node is this coordinator among those on Redis. Every Batch is refused by Redis itself
-// unless it has the lease, so that a node that stood still for long writes nothing. As long
-// as nobody has taken the worker id it may take the lease up again: when Redis was away for
-// everybody, all nodes go on afterwards.
+// node is this coordinator among those on Redis. Every Batch is refused by Redis itself unless it has the lease, so
+// that a node that stalled for long writes nothing. As long as nobody has taken the worker id it may take the lease up
+// again: when Redis was away for everybody, all nodes go on afterwards.
 type node struct {
 	*shared.Node
 	s *Store

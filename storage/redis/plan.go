@@ -380,7 +380,7 @@ func (p *plan) lists(before, after *record, b *storage.Batch, freed []string) []
 	return freed
 }
 
-// listed tells whether a branch has a list of rows.
+// listed reports whether a branch has a list of rows.
 func listed(b *storage.Branch) bool { return b.Locked && b.LockKey != "" }
 
 // listOf joins the keys of a branch's rows.

@@ -41,8 +41,7 @@ func newMark(s *storage.State, token string) string {
 		strconv.Itoa(int(s.Global.Status)) + " " + strconv.Itoa(len(s.Branches))
 }
 
-// foreign tells whether another program has changed the transaction since this one
-// left it.
+// foreign reports whether another program has changed the transaction since this one left it.
 func (r *record) foreign() bool {
 	_, rest, _ := strings.Cut(r.mark, " ")
 	_, left, _ := strings.Cut(rest, " ")
@@ -227,7 +226,7 @@ func decodeLoad(k keys, key string, reply any) (r *record, tombstone int64, err 
 	return r, 0, nil
 }
 
-// sameHeld tells whether a Batch leaves the held rows as they are.
+// sameHeld reports whether a Batch leaves the held rows as they are.
 func sameHeld(b *storage.Batch) bool {
 	return len(b.Add)+len(b.Unlock)+len(b.Remove) == 0 && !b.UnlockAll && b.Finish == nil
 }

@@ -284,7 +284,7 @@ func execute(ctx context.Context, pipe goredis.Pipeliner) {
 	}
 }
 
-// wasCut tells whether a connection ended before the answer, and not for want of time.
+// wasCut reports whether a connection ended before the answer, and not for want of time.
 func wasCut(err error) bool {
 	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
@@ -346,7 +346,7 @@ func (d Durability) check() error {
 	return nil
 }
 
-// evictsLeases tells whether Redis, when its memory is full, drops what has a time to live.
+// evictsLeases reports whether Redis, when its memory is full, drops what has a time to live.
 func (d Durability) evictsLeases() bool { return strings.HasPrefix(d.Policy, "volatile-") }
 
 // warnings say what Redis may lose of what it has acknowledged, and what to do.
@@ -373,7 +373,7 @@ func (d Durability) warnings(wait int) []string {
 	return list
 }
 
-// validAddress tells whether text is host:port.
+// validAddress reports whether text is host:port.
 func validAddress(text string) bool {
 	host, port, err := net.SplitHostPort(text)
 	_, bad := strconv.ParseUint(port, 10, 16)

@@ -195,7 +195,7 @@ func (s *Store) prepare(ctx context.Context) error {
 	return nil
 }
 
-// open answers why nothing can be asked now, or nil.
+// open reports why nothing can be asked now, or nil.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -222,7 +222,7 @@ func (s *Store) Apply(ctx context.Context, b *storage.Batch) error {
 	})
 }
 
-// checkWritable answers why nothing may be written now, or nil.
+// checkWritable reports why nothing may be written now, or nil.
 func (s *Store) checkWritable() error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -338,11 +338,11 @@ func (s *Store) WorkerID() int { return s.node.WorkerID() }
 // Nodes implements storage.Shared.
 func (s *Store) Nodes() []storage.Node { return s.node.Nodes() }
 
-// Ready answers why Redis takes nothing now, or nil.
+// Ready reports why Redis takes nothing now, or nil.
 func (s *Store) Ready() error { return s.node.Ready() }
 
 // Failed is closed when this node must not go on: see ErrLeaseLost.
 func (s *Store) Failed() <-chan struct{} { return s.node.Failed() }
 
-// Err tells why the node failed, or nil.
+// Err reports why the node failed, or nil.
 func (s *Store) Err() error { return s.node.Err() }

@@ -58,7 +58,7 @@ type directory struct {
 	id Identity // durable before anybody hears of it
 }
 
-// Exists tells whether dir is, or may be, the data directory of a store: opening one that cannot be read says why.
+// Exists reports whether dir is, or may be, the data directory of a store: opening one that cannot be read says why.
 func Exists(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, formatFile))
 	return !errors.Is(err, fs.ErrNotExist)

@@ -54,8 +54,8 @@ func (b *inbox) submit(r *Request) (taken bool) {
 	return taken
 }
 
-// maxQueued is more than comes between two rounds of a log that keeps up. Where that many wait the disk stands still, and who asks
-// for more is to wait, too.
+// maxQueued is more than comes between two rounds of a log that keeps up. Where that many wait the disk stalls, and who
+// asks for more is to wait, too.
 const maxQueued = 4096
 
 // queue has the loop take a request along with what comes next, or when it wakes by itself.

@@ -36,8 +36,8 @@ func (l *Leadership) Term() uint64 { return l.term.Term }
 // Check tells at once.
 func (l *Leadership) Ended() <-chan struct{} { return l.ended }
 
-// Check answers nil if no other node can lead now: what the store remembers is the last word. It is
-// to be asked before anything leaves that does not follow from a Batch applied since.
+// Check answers nil if no other node can lead now: what the store remembers is authoritative. It is to be asked before
+// anything leaves that does not follow from a Batch applied since.
 func (l *Leadership) Check() error {
 	if l.term.Holds(l.machine.host.Clock()) {
 		return nil

@@ -87,8 +87,8 @@ func (v *View) noteMoves(ctx context.Context, leads *Leadership) error {
 	return nil
 }
 
-// checkBootstrapConflict tells why the log must not name the members yet, or ever: this node may have a server's directory, and another node a log,
-// too.
+// checkBootstrapConflict reports why the log must not name the members yet, or ever: this node may have a server's
+// directory, and another node a log, too.
 func (s *Store) checkBootstrapConflict(v *View) (err error) {
 	for _, p := range v.peers {
 		switch {

@@ -59,7 +59,7 @@ func (s *Store) applyWithRetry(ctx context.Context, b *storage.Batch) error {
 	}
 }
 
-// Away tells why other nodes of the cluster were not reached the last time, by their names.
+// Away reports why other nodes of the cluster were not reached the last time, by their names.
 func (s *Store) Away() map[string]error {
 	away := map[string]error{}
 	for _, p := range s.links.Peers() {

@@ -212,7 +212,7 @@ func TestOneServerBecomesACluster(t *testing.T) {
 	require.ErrorIs(t, err, replica.ErrOtherNode)
 }
 
-// hearing is a log that tells whether a text was written to it.
+// hearing is a log that reports whether a text was written to it.
 type hearing struct {
 	text  string
 	heard atomic.Bool

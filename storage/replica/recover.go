@@ -57,8 +57,8 @@ func (s *Store) recover() error {
 // recoveryTimeout is how long a node that recovers waits for those that do not answer: they may have their logs, and only be restarting.
 const recoveryTimeout = 2 * time.Minute
 
-// itsTurn tells whether a node that recovers takes a vote now: as long as votes lack, those do that are first by their names. Silent nodes may
-// have their logs, and so are waited for, but not for ever.
+// itsTurn reports whether a node that recovers takes a vote now: as long as votes lack, those do that are first by
+// their names. Silent nodes may have their logs, and so are waited for, but not for ever.
 func itsTurn(lacks, before int, all bool, waited time.Duration) bool {
 	return before < lacks && (all || waited > recoveryTimeout)
 }
@@ -83,8 +83,9 @@ func (s *Store) survivors() (with []links.Hello, before int, all bool) {
 	return with, before, all
 }
 
-// majority tells how many votes nodes lack to be more than half of those that vote, as the first of them says that can. That one is returned,
-// or nothing while none can: a node has the log sooner than the notes in it that name whose directories vote.
+// majority reports how many votes nodes lack to be more than half of those that vote, as the first of them says that
+// can. That one is returned, or nothing while none can: a node has the log sooner than the notes in it that name whose
+// directories vote.
 func majority(nodes []links.Hello) (says links.Hello, lacks int) {
 	i := slices.IndexFunc(nodes, func(n links.Hello) bool { return len(n.Voters) > 0 })
 	if i < 0 {

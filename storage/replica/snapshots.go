@@ -48,7 +48,8 @@ type pendingSnapshot struct {
 	err  error // when done is closed
 }
 
-// snapshotRetryDelay is how long the store waits before it tries again to write a snapshot for which there was no room.
+// snapshotRetryDelay is how long the store waits before it tries again to write a snapshot for which there was no
+// space.
 const snapshotRetryDelay = time.Minute
 
 // snapshot begins one, of this moment, which is written in the background. It is the loop's, and only while no other one is written.
@@ -87,8 +88,8 @@ func (s *Store) snapshot(base journal.Base) {
 	})
 }
 
-// isFull tells whether a disk or the user's share of it has no room. That of a snapshot is given back, and the log has
-// everything, so the store goes on.
+// isFull reports whether a disk or the user's share of it has no space. That of a snapshot is given back, and the log
+// has everything, so the store goes on.
 func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // snapshotRest leaves the processor and the disk to the log after each 64 KiB of a snapshot, which take about 1 ms.
@@ -242,7 +243,7 @@ func (s *Store) receiveSnapshot(base journal.Base, content io.Reader) error {
 	return nil
 }
 
-// check reads a snapshot, one at a time, and tells whether it is whole and has the end that was announced.
+// check reads a snapshot, one at a time, and reports whether it is whole and has the end that was announced.
 func (s *Store) check(a *receivedSnapshot) error {
 	s.arriving.Lock()
 	defer s.arriving.Unlock()

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/storage/journal"
 )
 
-// spareFile has the room of one file of the log, and becomes that when the disk has none left. So decisions go on, and a
-// server starts, where others have filled the disk. Room that was merely given back might be theirs a moment later.
+// spareFile has the space of one file of the log, and becomes that when the disk has none left. So decisions go on, and
+// a server starts, where others have filled the disk. Room that was merely given back might be theirs a moment later.
 const spareFile = "spare"
 
 // logFiles are the files of the log. Those that it removes go slowly.
@@ -63,7 +63,7 @@ func (f logFiles) useSpare(name string, size int64) (journal.File, error) {
 // used.
 const spareCheckInterval = 20 * time.Second
 
-// maintainSpare keeps the room for the log until the store closes.
+// maintainSpare keeps the space for the log until the store closes.
 func (s *Store) maintainSpare() {
 	for s.pause(spareCheckInterval) {
 		if err := s.keepSpare(); err != nil {
@@ -72,7 +72,7 @@ func (s *Store) maintainSpare() {
 	}
 }
 
-// keepSpare makes the spare file if there is none, and room for it beyond the reserve.
+// keepSpare makes the spare file if there is none, and space for it beyond the reserve.
 func (s *Store) keepSpare() error {
 	dir, size := s.dir.path, s.config.SegmentBytes
 	spare := filepath.Join(dir, spareFile)

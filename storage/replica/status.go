@@ -52,7 +52,7 @@ func (s *Store) await(ctx context.Context, holds func(*clusterStatus) bool) erro
 	}
 }
 
-// pause waits for a while, and tells whether the store is still open.
+// pause waits for a while, and reports whether the store is still open.
 func (s *Store) pause(d time.Duration) bool {
 	select {
 	case <-time.After(d):
@@ -164,7 +164,7 @@ func (s *Store) Members() []Member {
 	return slices.DeleteFunc(s.status.view.members(), func(m Member) bool { return m.Address == "" })
 }
 
-// Role tells how a node of a cluster stands.
+// Role reports how a node of a cluster stands.
 type Role struct {
 	// Name is the node's, Leader that of who leads, or empty.
 	Name, Leader string
@@ -199,13 +199,13 @@ func (s *Store) Role() Role {
 // Part is one node's part in the cluster.
 type Part struct {
 	Member
-	// Answers tells whether the leader has a connection to it, Votes whether it votes, Leads whether it leads, Leaves whether
-	// it was removed and still runs, and Behind how many entries it lacks.
+	// Answers reports whether the leader has a connection to it, Votes whether it votes, Leads whether it leads, Leaves
+	// whether it was removed and still runs, and Behind how many entries it lacks.
 	Answers, Votes, Leads, Leaves bool
 	Behind                        uint64
 }
 
-// Parts tells how the nodes of the cluster stand, as the leader sees them.
+// Parts reports how the nodes of the cluster stand, as the leader sees them.
 func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	if _, err := s.currentLeadership(); err != nil {
 		return nil, err
@@ -231,9 +231,9 @@ func (s *Store) Parts(ctx context.Context) ([]Part, error) {
 	return parts, nil
 }
 
-// HasVote tells whether this node has a vote, as far as it knows, no change of votes is under way, and the log names the node of
-// each directory that votes. Until then another node that is stopped may leave the cluster without a majority: a directory
-// without a name keeps its vote when its node comes back with an empty one.
+// HasVote reports whether this node has a vote, as far as it knows, no change of votes is under way, and the log names
+// the node of each directory that votes. Until then another node that is stopped may leave the cluster without a
+// majority: a directory without a name keeps its vote when its node comes back with an empty one.
 func (s *Store) HasVote() bool {
 	v := s.currentView()
 	unnamed := slices.ContainsFunc(v.Now.Voters, func(id uint64) bool { return v.Names[id] == "" })
@@ -256,8 +256,8 @@ func (p *peer) Admit(theirs *links.Hello) error {
 	return fmt.Errorf("%w: nobody has added it, or it was removed; to have it take part, run on any node: qiao cluster add %.64s=%.300s", links.ErrStranger, theirs.Name, theirs.Address)
 }
 
-// Outside tells whether this node is no member of the cluster, as another one says, or a new node that has not asked yet. It hears
-// of no leader then, and clients had better not wait here.
+// Outside reports whether this node is no member of the cluster, as another one says, or a new node that has not asked
+// yet. It hears of no leader then, and clients had better not wait here.
 func (s *Store) Outside() bool {
 	peers := s.links.Peers()
 	isNew := s.Identity().Log == ""
@@ -267,9 +267,9 @@ func (s *Store) Outside() bool {
 // hangsAfter is how long a node that led may be busy with its disk after its lease has ended.
 const hangsAfter = time.Second
 
-// Hangs tells whether this node led, and has not found out for a while whether it still does: its disk does not answer. What it is
-// asked would wait for the disk; the other nodes have another leader, and its clients had better ask them. Without a majority a
-// node also needs a while to find out, but its rounds go on.
+// Hangs reports whether this node led, and has not found out for a while whether it still does: its disk does not
+// answer. What it is asked would wait for the disk; the other nodes have another leader, and its clients had better ask
+// them. Without a majority a node also needs a while to find out, but its rounds go on.
 func (s *Store) Hangs() bool {
 	leads, now := s.leads.Load(), clock()
 	return leads != nil && min(leads.term.Overdue(now), now-time.Duration(s.now.Load())) > hangsAfter

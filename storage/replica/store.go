@@ -87,7 +87,7 @@ type Store struct {
 	// Of the loop.
 	answers chan *Flight
 	writing *pendingSnapshot // the snapshot that is being written, or nil
-	// postponed is the time, by clock, before which no snapshot is written for which there was no room.
+	// postponed is the time, by clock, before which no snapshot is written for which there was no space.
 	postponed time.Duration
 	arrived   []receivedSnapshot
 

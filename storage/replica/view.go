@@ -105,7 +105,7 @@ func (v *View) isNear(id uint64) bool {
 	return known && lacks <= maxPromotionLag
 }
 
-// canLead tells whether another node can lead in the place of this one.
+// canLead reports whether another node can lead in the place of this one.
 func (v *View) canLead(name string) bool {
 	id := v.Answers[name]
 	return name != v.Self && v.wants(name) && slices.Contains(v.Now.Voters, id) && v.isNear(id)
@@ -184,8 +184,8 @@ func (v *View) Step() (changes []raftpb.ConfChangeSingle) {
 	return changes
 }
 
-// isNobodys tells whether a directory without a name is that of no node, as each votes with another one: it was lost before
-// anybody had noted whose it was.
+// isNobodys reports whether a directory without a name is that of no node, as each votes with another one: it was lost
+// before anybody had noted whose it was.
 func (v *View) isNobodys() bool {
 	return !slices.ContainsFunc(v.Wanted, func(m Member) bool {
 		current, answers := v.Answers[m.Name]

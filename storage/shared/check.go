@@ -86,7 +86,7 @@ func HeldFrom(s *storage.State, n int, as func(storage.RowKey) storage.RowKey) m
 // Itself is for Held where each row stands for itself.
 func Itself(row storage.RowKey) storage.RowKey { return row }
 
-// Rolls tells whether Java marks the locks of a transaction with that status
+// Rolls reports whether Java marks the locks of a transaction with that status
 // (org.apache.seata.server.session.GlobalSession.changeGlobalStatus).
 func Rolls(s protocol.GlobalStatus) bool {
 	return s == protocol.StatusRollbacking || s == protocol.StatusTimeoutRollbacking ||

@@ -65,7 +65,7 @@ func (l *Damages) Some(n int) (names []string) {
 	return names
 }
 
-// Has tells whether a transaction is one of them.
+// Has reports whether a transaction is one of them.
 func (l *Damages) Has(name string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

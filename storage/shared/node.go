@@ -208,7 +208,7 @@ func (n *Node) Look(ctx context.Context) error {
 	return nil
 }
 
-// recordRenewal keeps why the lease could not be renewed, and tells the log when that changes.
+// recordRenewal keeps why the lease could not be renewed, and logs when that changes.
 func (n *Node) recordRenewal(err error) {
 	n.mu.Lock()
 	before := n.trouble
@@ -235,14 +235,14 @@ func (n *Node) End(err error) {
 // Failed is closed when this node must not go on: see ErrLeaseLost.
 func (n *Node) Failed() <-chan struct{} { return n.failed }
 
-// Err tells why the node failed, or nil.
+// Err reports why the node failed, or nil.
 func (n *Node) Err() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.err
 }
 
-// Fit answers why this node may not write, or nil.
+// Fit reports why this node may not write, or nil.
 func (n *Node) Fit() error {
 	if err := n.Err(); err != nil {
 		return fmt.Errorf("%w: %w", storage.ErrUnavailable, err)
@@ -250,7 +250,7 @@ func (n *Node) Fit() error {
 	return nil
 }
 
-// Ready answers why the store takes nothing now, or nil.
+// Ready reports why the store takes nothing now, or nil.
 func (n *Node) Ready() error { return cmp.Or(n.Fit(), n.Trouble()) }
 
 // Trouble is why the lease could not be renewed the last time, or nil.
@@ -274,8 +274,8 @@ func (n *Node) Nodes() []storage.Node {
 	return slices.Clone(n.live)
 }
 
-// Mine tells whether this node looks after the transaction: each has one of the live nodes
-// for its time-out and its retries.
+// Mine reports whether this node looks after the transaction: each has one of the live nodes for its time-out and its
+// retries.
 func (n *Node) Mine(id int64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

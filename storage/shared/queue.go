@@ -79,7 +79,7 @@ func (q *Queue[R]) Put(r R) error {
 	return nil
 }
 
-// Idle tells whether nobody waits.
+// Idle reports whether nobody waits.
 func (q *Queue[R]) Idle() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

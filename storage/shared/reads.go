@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// Reads passes the questions of a storage.Store on to the one that may answer now, or answers why none may.
+// Reads passes the queries of a storage.Store on to the one that may answer now, or answers why none may.
 type Reads func() (storage.Store, error)
 
 // Load implements storage.Store.
@@ -63,7 +63,7 @@ func (r Reads) LastID(ctx context.Context) (int64, error) {
 	return s.LastID(ctx)
 }
 
-// ReadsOf are the questions to whichever store present returns.
+// ReadsOf are the queries to whichever store present returns.
 func ReadsOf[S storage.Store](present func() (S, error)) Reads {
 	return func() (storage.Store, error) {
 		s, err := present()

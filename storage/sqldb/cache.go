@@ -11,7 +11,7 @@ const maxCached = 100_000
 // the rows' locks, it need not read the rest. A Java coordinator does not increment revisions, so nothing is cached
 // while one is present.
 type recordCache struct {
-	// foreign tells whether there is a Java coordinator.
+	// foreign reports whether there is a Java coordinator.
 	foreign func() bool
 
 	mu      sync.Mutex

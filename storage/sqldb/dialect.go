@@ -67,7 +67,7 @@ type dialect struct {
 	indexes string
 	// lossy is a query for the settings with which the database would sync what it acknowledges, and does not.
 	lossy string
-	// replica is a query that tells whether who answers it takes no writes.
+	// replica is a query that reports whether who answers it takes no writes.
 	replica string
 	// packet is a query for how many bytes a statement has at most; "": any.
 	packet string

@@ -69,8 +69,9 @@ func (s *Store) Due(ctx context.Context, now int64, limit int) ([]string, error)
 	return xids, nil
 }
 
-// listLaterDue lists due transactions after the oldest ones, which belong to another node that has fallen behind. There may be
-// very many of them, so each call goes on where the one before has ended. It ends where there is no room for more of this node's own.
+// listLaterDue lists due transactions after the oldest ones, which belong to another node that has fallen behind. There
+// may be very many of them, so each call goes on where the one before has ended. It ends where there is no space for
+// more of this node's own.
 func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransaction, limit, room int, java bool) ([]dueTransaction, error) {
 	after := oldest
 	if reached := s.reached.Load(); reached != nil && reached.at >= oldest.at {
@@ -95,7 +96,7 @@ func (s *Store) listLaterDue(ctx context.Context, now int64, oldest dueTransacti
 	return due, err
 }
 
-// owns tells whether this node looks after the transaction.
+// owns reports whether this node looks after the transaction.
 func (s *Store) owns(d dueTransaction) bool {
 	_, id, err := xid.Parse(d.xid)
 	return err == nil && s.node.Mine(id) && !s.damages.Has(d.xid)

@@ -30,9 +30,8 @@ func awaitLockWaits(t *testing.T, s *Store, sessions int) {
 	}, time.Minute, 10*time.Millisecond)
 }
 
-// deadlocked calls f while another program has locked what a Java coordinator knows of the
-// transaction 100, and then has that one ask for the row that f locks first. It tells
-// whether f was undone.
+// deadlocked calls f while another program has locked what a Java coordinator knows of the transaction 100, and then
+// has that one ask for the row that f locks first. It reports whether f was undone.
 func deadlocked(t *testing.T, s *Store, round int, f func() error) (victim bool) {
 	t.Helper()
 	other, err := s.db.BeginTx(t.Context(), nil)

@@ -43,8 +43,8 @@ func (r *record) adoptForeignWrite() {
 	}
 }
 
-// contradicted tells whether another program turned this one's decision round. The
-// client that drives a saga may do so.
+// contradicted reports whether another program turned this one's decision round. The client that drives a saga may do
+// so.
 func (r *record) contradicted() bool {
 	return !isSaga(&r.State) && (commits(r.decided) && goesBack(r.Global.Status) || goesBack(r.decided) && commits(r.Global.Status))
 }
@@ -67,7 +67,7 @@ func goesBack(s protocol.GlobalStatus) bool {
 	return shared.Rolls(s)
 }
 
-// isSaga tells whether a client drives phase two, as Java's GlobalSession.isSaga does.
+// isSaga reports whether a client drives phase two, as Java's GlobalSession.isSaga does.
 func isSaga(s *storage.State) bool {
 	if len(s.Branches) > 0 {
 		return s.Branches[0].Type == protocol.TypeSaga

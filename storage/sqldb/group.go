@@ -44,8 +44,8 @@ type group struct {
 // record is a transaction as the database has it.
 type record struct {
 	storage.State
-	// created tells when each branch was created, in microseconds since 1970,
-	// ascending in the order of the branches. Records share it, so it may have branches that are gone.
+	// created reports when each branch was created, in microseconds since 1970, ascending in the order of the branches.
+	// Records share it, so it may have branches that are gone.
 	created map[int64]int64
 	// left is what stockFingerprint was when this program last wrote the transaction.
 	left int64

@@ -91,7 +91,7 @@ func newJava(n *node, cfg Config) *java {
 	return &java{n: n, memory: cmp.Or(cfg.javaMemory, javaMemory), hold: cmp.Or(cfg.holdTime, holdTime), started: time.Now(), taken: make(map[work]*takenWork), rests: make(map[work]time.Time), told: make(map[int64]struct{})}
 }
 
-// reported tells whether to tell of the branch: once.
+// reported reports whether to tell of the branch: once.
 func (j *java) reported(branch int64) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -102,14 +102,14 @@ func (j *java) reported(branch int64) bool {
 	return true
 }
 
-// present tells whether there is a Java coordinator on the tables.
+// present reports whether there is a Java coordinator on the tables.
 func (j *java) present() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return time.Since(j.seen) < j.memory
 }
 
-// orphanScanDue tells whether what other programs left should be looked for now.
+// orphanScanDue reports whether what other programs left should be looked for now.
 func (j *java) orphanScanDue(java bool) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -169,7 +169,7 @@ func (j *java) mayDo(ctx context.Context, due []dueTransaction) ([]dueTransactio
 	return mine, nil
 }
 
-// use tells whether this node may do the work now, and takes it if need be.
+// use reports whether this node may do the work now, and takes it if need be.
 func (j *java) use(ctx context.Context, w work) (bool, error) {
 	now := time.Now()
 	j.mu.Lock()

@@ -57,8 +57,8 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	return n, n.Join(ctx)
 }
 
-// Twins implements shared.Leases. What a crashed process held is deleted when it has
-// ended, so that a process that only stood still finds out that it has been replaced.
+// Twins implements shared.Leases. What a crashed process held is deleted when it has ended, so that a process that only
+// stalled finds out that it has been replaced.
 func (n *node) Twins(ctx context.Context) (int, error) {
 	ended := n.s.dialect.statement("DELETE FROM qiao_node WHERE address=").param(n.address).add(" AND expires_at<" + n.s.dialect.clock)
 	if _, err := ended.exec(ctx, retryingQuerier{n.s}); err != nil {
@@ -113,8 +113,8 @@ func (n *node) renewed(asked time.Time) {
 	n.until = asked.Add(n.lease)
 }
 
-// Renew implements shared.Leases. A lease that ended, as the database was away or this
-// process stood still, is taken up again unless another node has taken this one's place.
+// Renew implements shared.Leases. A lease that ended, as the database was away or this process stalled, is taken up
+// again unless another node has taken this one's place.
 func (n *node) Renew(ctx context.Context) error {
 	err := n.renew(ctx)
 	if errors.Is(err, ErrLeaseLost) {
@@ -202,8 +202,7 @@ func (n *node) Tend(ctx context.Context) error {
 	return nil
 }
 
-// checkWritable answers why this node may not write, or nil. The database does not look at the lease
-// of who writes.
+// checkWritable reports why this node may not write, or nil. The database does not look at the lease of who writes.
 func (n *node) checkWritable() error {
 	if err := n.Fit(); err != nil {
 		return err

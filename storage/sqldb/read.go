@@ -155,8 +155,8 @@ func (g *group) beginnings(xids []string) (begun []int64, others []string) {
 	return begun, others
 }
 
-// readRest reads what the first questions could not know of: transactions that are not
-// as they were remembered, and what another program has made of some.
+// readRest reads what the first queries could not know of: transactions that are not as they were remembered, and what
+// another program has made of some.
 func (g *group) readRest(ctx context.Context, tx querier, s *Store, known map[string]*record, others []string) error {
 	d := s.dialect
 	var changed []string

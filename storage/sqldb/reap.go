@@ -23,7 +23,7 @@ const (
 	maxReaped = 500
 )
 
-// reap mends what other programs leave behind.
+// reap repairs what other programs leave behind.
 func (s *Store) reap(ctx context.Context) error {
 	for _, mend := range []func(context.Context) error{s.tombstoneRemoved, s.dropCompanions, s.reviveLate, s.dropLocks} {
 		if err := mend(ctx); err != nil {

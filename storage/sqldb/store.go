@@ -191,7 +191,7 @@ func (s *Store) probe(ctx context.Context) (err error) {
 	return nil
 }
 
-// Warning tells what of the database should be changed, or nothing.
+// Warning reports what of the database should be changed, or nothing.
 func (s *Store) Warning() string {
 	warnings := []string{s.rowKeys.warning()}
 	if s.lossy != "" {
@@ -226,7 +226,7 @@ func (s *Store) closeIdleConnections() {
 	s.db.SetMaxIdleConns(s.connections)
 }
 
-// open answers why nothing can be asked now, or nil.
+// open reports why nothing can be asked now, or nil.
 func (s *Store) open(ctx context.Context) error {
 	if s.closed.Load() {
 		return storage.ErrClosed
@@ -278,11 +278,11 @@ func (s *Store) WorkerID() int { return s.node.WorkerID() }
 // Nodes implements storage.Shared.
 func (s *Store) Nodes() []storage.Node { return s.node.Nodes() }
 
-// Ready answers why the store takes nothing now, or nil.
+// Ready reports why the store takes nothing now, or nil.
 func (s *Store) Ready() error { return cmp.Or(s.node.checkWritable(), s.node.Trouble()) }
 
 // Failed is closed when this node must not go on: see ErrLeaseLost.
 func (s *Store) Failed() <-chan struct{} { return s.node.Failed() }
 
-// Err tells why the node failed, or nil.
+// Err reports why the node failed, or nil.
 func (s *Store) Err() error { return s.node.Err() }

@@ -51,8 +51,8 @@ func readWidths(ctx context.Context, db *sql.DB, d *dialect) (widths, error) {
 	return w, nil
 }
 
-// evidenceIsASCII tells whether qiao_global.evidence does not take any text: it had the
-// character set of the server once. If it may, it gives the column a wider one.
+// evidenceIsASCII reports whether qiao_global.evidence does not take any text: it had the character set of the server
+// once. If it may, it gives the column a wider one.
 func evidenceIsASCII(ctx context.Context, db *sql.DB, d *dialect, alter bool) (bool, error) {
 	var charset string
 	ask := func() error {
@@ -141,7 +141,7 @@ func (w widths) names() rune {
 	return utf8.MaxRune
 }
 
-// complete tells which table is missing.
+// complete reports which table is missing.
 func (w widths) complete(d *dialect) error {
 	for _, column := range []string{
 		"global_table.xid", "branch_table.xid", "lock_table.row_key", "distributed_lock.lock_key",

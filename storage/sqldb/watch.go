@@ -16,7 +16,7 @@ const (
 	reapEvery, reapBesideJava = time.Minute, 3 * time.Second
 )
 
-// watch looks for Java coordinators and mends what they leave, until life ends.
+// watch looks for Java coordinators and repairs what they leave, until life ends.
 func (n *node) watch(life context.Context, every time.Duration) {
 	tick := time.NewTicker(every)
 	defer tick.Stop()

@@ -63,7 +63,7 @@ func (w *writer) write(requests []request) {
 // may be the fault of one Batch, each is tried by itself.
 func (w *writer) writeAll(requests []request) { w.writeBefore(requests, false) }
 
-// writeBefore is writeAll; others tells whether more wait for its end than the queue has.
+// writeBefore is writeAll; others reports whether more wait for its end than the queue has.
 func (w *writer) writeBefore(requests []request, others bool) {
 	batches := make([]*storage.Batch, len(requests))
 	for i, r := range requests {
@@ -214,7 +214,7 @@ const (
 	purgeMany  = 1000
 )
 
-// purge deletes tombstones that have expired, if it is time to, and tells whether those were all.
+// purge deletes tombstones that have expired, if it is time to, and reports whether those were all.
 func (s *Store) purge(w *changeWriter, clock int64) bool {
 	if since := clock - s.purged.Load(); -purgeEvery < since && since < purgeEvery { // it may have been put back
 		return false

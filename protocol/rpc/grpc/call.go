@@ -47,9 +47,8 @@ func (c *Carrier) call(f *http2.MetaHeadersFrame) error {
 	return c.err
 }
 
-// validateCall tells why a call is not served: the status of HTTP, "" when it is served,
-// and that of gRPC. A call without a method but with a status is of Java's
-// client.
+// validateCall reports why a call is not served: the status of HTTP, "" when it is served, and that of gRPC. A call
+// without a method but with a status is of Java's client.
 func validateCall(f *http2.MetaHeadersFrame) (status string, why code, text string) {
 	path, java := f.PseudoValue("path"), f.PseudoValue("status") != ""
 	var kind, encoding string

@@ -97,7 +97,7 @@ const (
 	postgresNoTable = "42P01"
 )
 
-// readOnly tells whether a database refuses all writes. One that does not say so takes them.
+// readOnly reports whether a database refuses all writes. One that does not say so takes them.
 func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
 	ask, known := map[string]string{"mysql": "SELECT @@global.read_only", "pgx": "SHOW transaction_read_only"}[driver]
 	if !known {

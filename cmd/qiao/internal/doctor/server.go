@@ -67,7 +67,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 // leaderlessRemedy is what to do when nobody leads a cluster.
 const leaderlessRemedy = "start the nodes that do not answer: more than half of all have to be connected; docs/cluster.md says what to do if disks are lost"
 
-// Leaderless tells whether a server is a node of a cluster and knows of none that leads.
+// Leaderless reports whether a server is a node of a cluster and knows of none that leads.
 func Leaderless(o *operator.Overview) bool {
 	follows := func(n operator.Node) bool { return n.Role == "follower" }
 	leads := func(n operator.Node) bool { return n.Role == "leader" }
@@ -77,8 +77,8 @@ func Leaderless(o *operator.Overview) bool {
 // maxStuck is how many transactions doctor tells about one by one.
 const maxStuck = 5
 
-// checkStuck names the transactions that somebody has to end, and tells whether there are any. Those that wait for a service are told
-// by the service.
+// checkStuck names the transactions that somebody has to end, and reports whether there are any. Those that wait for a
+// service are told by the service.
 func (d *doctor) checkStuck(ctx context.Context, o *operator.Overview) bool {
 	stuck, err := d.listStuck(ctx)
 	if err != nil {
@@ -120,7 +120,7 @@ func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, e
 	}
 }
 
-// checkAccounts tells whether people have to log in, and if not, how that begins.
+// checkAccounts reports whether people have to log in, and if not, how that begins.
 func (d *doctor) checkAccounts(ctx context.Context) {
 	self, err := d.Client.Self(ctx)
 	switch {
@@ -182,7 +182,7 @@ func (d *doctor) checkVersions(nodes map[string][]string) {
 	d.note("versions", "the servers run different versions: "+strings.Join(versions, "; "), "if no upgrade is going on, give all of them the same version")
 }
 
-// diagnose tells why a server does not answer a question, and what to do.
+// diagnose reports why a server does not answer a query, and what to do.
 func diagnose(err error) (found, remedy string) {
 	var tls *certs.Error
 	var answered *operator.Error

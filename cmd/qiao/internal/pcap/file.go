@@ -32,7 +32,7 @@ type file interface {
 	next() (packet, error)
 }
 
-// IsFile tells whether b, the first 4 bytes of something, begin a capture file.
+// IsFile reports whether b, the first 4 bytes of something, begin a capture file.
 func IsFile(b []byte) bool {
 	if len(b) < 4 {
 		return false
