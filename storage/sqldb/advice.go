@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -47,10 +48,8 @@ func (e explained) Is(target error) bool {
 
 // loginFailed reports whether the database rejected the user or the password.
 func loginFailed(err error) bool {
-	var my *mysql.MySQLError
-	var pg *pgconn.PgError
-	return errors.As(err, &my) && (my.Number == 1045 || my.Number == 1698) ||
-		errors.As(err, &pg) && (pg.Code == "28P01" || pg.Code == noHBAEntry)
+	number, state := sqlerr.MySQLNumber(err), sqlerr.SQLState(err)
+	return number == 1045 || number == 1698 || state == "28P01" || state == noHBAEntry
 }
 
 // noHBAEntry is PostgreSQL's code when no entry of pg_hba.conf matches; an entry may be for TLS only.
@@ -79,10 +78,12 @@ func (d *dialect) advice(err error) string {
 		secure.Authorities = "sslrootcert in store.db.url"
 	}
 	switch {
-	case errors.As(err, &pg) && pg.Code == noHBAEntry:
+	case sqlerr.SQLState(err) == noHBAEntry:
 		return "see pg_hba.conf; " + adviceUser
 	case loginFailed(err):
 		return adviceUser
+	case sqlerr.ReadOnly(err):
+		return adviceReadOnly
 	case errors.As(err, &my):
 		return adviceMySQL(my.Number, d)
 	case errors.As(err, &pg):
@@ -109,8 +110,6 @@ func adviceMySQL(number uint16, d *dialect) string {
 		return "correct the database's name in store.db.url, or " + adviceRights(d)
 	case 1142, 1143, 1227:
 		return adviceRights(d)
-	case 1290, 1792, 1836:
-		return adviceReadOnly
 	case 1040, 1203, 1226:
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}
@@ -125,8 +124,6 @@ func advicePostgreSQL(code string, d *dialect) string {
 		return "create the schema, or correct currentSchema in store.db.url"
 	case "42501":
 		return adviceRights(d)
-	case "25006":
-		return adviceReadOnly
 	case "53300":
 		return "the database has no connection to give: raise its max_connections, or lower store.db.connections"
 	}

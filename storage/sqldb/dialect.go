@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	schema "github.com/qiao-tx/qiao/script/server/db"
 )
 
@@ -144,15 +145,20 @@ var mysqlDialect = &dialect{
 	widen:   "ALTER TABLE qiao_global MODIFY evidence MEDIUMTEXT CHARACTER SET utf8mb4 NOT NULL",
 	failure: func(err error) failure {
 		var e *mysql.MySQLError
-		if !errors.As(err, &e) {
+		switch {
+		case !errors.As(err, &e):
 			return otherFailure
+		case sqlerr.Duplicate(e):
+			return raced
+		case sqlerr.ReadOnly(e):
+			return elsewhere
 		}
 		switch e.Number {
-		case 1213, 1062, 1020, 3101: // deadlock, duplicate key, changed since read, or at another server of a replication group
+		case 1213, 1020, 3101: // deadlock, changed since read, or at another server of a replication group
 			return raced
 		case 1205, 3572: // lock wait, NOWAIT
 			return lockTimedOut
-		case 1290, 1792, 1836, 1047, 3032: // --read-only, read-only transaction or mode, a node outside of its Galera cluster or replication group
+		case 1047, 3032: // a node outside of its Galera cluster or replication group
 			return elsewhere
 		case 1021, 1114: // disk full, table full
 			return full
@@ -208,16 +214,19 @@ var postgresqlDialect = &dialect{
 	unicode:  "UTF8",
 	failure: func(err error) failure {
 		var e *pgconn.PgError
-		if !errors.As(err, &e) {
+		switch {
+		case !errors.As(err, &e):
 			return otherFailure
+		case sqlerr.Duplicate(e):
+			return raced
+		case sqlerr.ReadOnly(e):
+			return elsewhere
 		}
 		switch e.Code {
-		case "40001", "40P01", "23505": // serialization, deadlock, unique
+		case "40001", "40P01": // serialization, deadlock
 			return raced
 		case "55P03": // lock not available
 			return lockTimedOut
-		case "25006": // read-only transaction
-			return elsewhere
 		case "25P03", "25P04": // the session was ended, as this program stood still
 			return otherFailure
 		case "53100": // disk full
@@ -309,8 +318,7 @@ func (c session) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	_, err = e.ExecContext(ctx, c.setting, nil)
 	for i := 0; i < len(c.clusters) && err == nil; i++ {
-		var unknown *mysql.MySQLError
-		if _, err = e.ExecContext(ctx, c.clusters[i], nil); errors.As(err, &unknown) && unknown.Number == 1193 {
+		if _, err = e.ExecContext(ctx, c.clusters[i], nil); sqlerr.MySQLNumber(err) == 1193 { // unknown variable
 			err = nil
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
-	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -43,7 +43,7 @@ func (d *doctor) checkAT(ctx context.Context, db *sql.DB) {
 		defer func() { _ = opened.Close() }()
 	}
 	switch {
-	case wrap.MySQLNumber(err) == mysqlNoTable || wrap.SQLState(err) == postgresNoTable:
+	case d.Driver != "sqlite" && sqlerr.NoTable(err):
 		d.note("database", "it has no undo table, without which it cannot take part in AT transactions",
 			"if its services use AT, create it with `qiao undo-table`; XA and TCC need none")
 	case err != nil:
@@ -90,12 +90,6 @@ func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
 	}
 	return err == nil, err
 }
-
-// With these a database says that a table is not there.
-const (
-	mysqlNoTable    = 1146
-	postgresNoTable = "42P01"
-)
 
 // readOnly reports whether a database refuses all writes. One that does not say so takes them.
 func readOnly(ctx context.Context, db *sql.DB, driver string) bool {
