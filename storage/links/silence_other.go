@@ -8,4 +8,4 @@ import (
 )
 
 // setUserTimeout leaves it to the system when a connection without answers ends.
-func endWhenSilent(net.Conn, time.Duration) {}
+func setUserTimeout(net.Conn, time.Duration) {}
