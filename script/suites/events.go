@@ -30,7 +30,9 @@ type suite struct {
 	// running has the tests that have begun and not ended, and failed those whose failure
 	// must not be told again by what they are a part of.
 	running, failed map[string]bool
-	told            bool // that a test has failed
+	// parts has, for a test with subtests that have ended, whether any of them ran.
+	parts map[string]bool
+	told  bool // that a test has failed
 	// remembered is whether go test repeats what it wrote when these tests passed.
 	remembered bool
 	took       []timing
@@ -50,7 +52,7 @@ func (r *report) event(run tests, e event) error {
 		if err != nil {
 			return err
 		}
-		s = &suite{run: run, log: log, output: map[string]*excerpt{}, running: map[string]bool{}, failed: map[string]bool{}}
+		s = &suite{run: run, log: log, output: map[string]*excerpt{}, running: map[string]bool{}, failed: map[string]bool{}, parts: map[string]bool{}}
 		r.suites[e.Package] = s
 	}
 	switch {
@@ -104,8 +106,12 @@ func (r *report) testEvent(s *suite, e event) {
 		s.running[e.Test] = true
 		return
 	case "pass":
-		r.passed++
+		if ran, hasParts := s.parts[e.Test]; ran || !hasParts { // go test passes a test whose subtests were all skipped
+			r.passed++
+			s.notePart(e.Test, true)
+		}
 	case "skip":
+		s.notePart(e.Test, false)
 		r.skipped++
 		reason, _, _ := strings.Cut(s.output[e.Test].String(), "--- SKIP")
 		if strings.Contains(reason, testenv.IntegrationSkip) {
@@ -123,6 +129,15 @@ func (r *report) testEvent(s *suite, e event) {
 		s.took = append(s.took, timing{short, e.Elapsed})
 	}
 	delete(s.output, e.Test)
+}
+
+// notePart notes, for each test that contains the given one, whether that ran.
+func (s *suite) notePart(test string, ran bool) {
+	for i := range len(test) {
+		if test[i] == '/' {
+			s.parts[test[:i]] = s.parts[test[:i]] || ran
+		}
+	}
 }
 
 func (r *report) testFailed(s *suite, e event, short string) {

@@ -189,6 +189,7 @@ func TestTheSummaryCountsIntegrationTests(t *testing.T) {
 		require.NoError(t, r.event(tests{}, event{Action: "output", Package: ours, Test: test, Output: testenv.IntegrationSkip}))
 		require.NoError(t, r.event(tests{}, event{Action: "skip", Package: ours, Test: test}))
 	}
+	require.NoError(t, r.event(tests{}, event{Action: "pass", Package: ours, Test: "TestB"}))
 	require.NoError(t, r.close(nil))
 	require.Contains(t, out.String(), "\n2 tests need servers")
 	require.Contains(t, out.String(), "\n0 passed, 0 failed, 2 skipped")
