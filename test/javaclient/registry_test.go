@@ -94,6 +94,7 @@ func keepInZooKeeper(t *testing.T, address, document string) {
 
 // The other registries are read in the same way.
 func TestUnmodifiedJavaClientFindsUsInOtherRegistries(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	registries := map[string]func() (address string){
 		"zk":    func() string { return testenv.ZooKeeper(t).Addr() },

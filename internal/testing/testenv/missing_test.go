@@ -42,7 +42,7 @@ func missing(t *testing.T) *recorder {
 }
 
 // No suite is left out unseen: where everything is required it fails, elsewhere
-// the closing summary of make test names it.
+// the closing summary of make integration names it.
 func TestWhatIsMissingFailsOrIsReported(t *testing.T) {
 	report := filepath.Join(t.TempDir(), "report")
 	t.Setenv("QIAO_SKIP_REPORT", report)

@@ -34,7 +34,7 @@ func RaceFlags(module string, race []string) []string {
 }
 
 // BuildFlags are the flags of the race detector if this test has it, else none. A test that has Go compile packages
-// hands them on: make test compiles everything in that form, so they are in Go's cache.
+// hands them on: make integration compiles everything in that form, so they are in Go's cache.
 func BuildFlags() []string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
