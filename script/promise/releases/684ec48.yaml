@@ -92,6 +92,8 @@ reworded:
     does the database exist: no database server answers
   datasource/xa:
     only that can finish it: only that session can finish it
+  rm/tcc/remote:
+    else than one: exactly one
   saga:
     the code comes to: the code has
     does not come to it: does not reach it
