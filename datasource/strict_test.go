@@ -88,6 +88,15 @@ func TestStrictRefuses(t *testing.T) {
 	}
 }
 
+func TestStrictAcceptsNotSupportedWithoutATransaction(t *testing.T) {
+	s, _ := openCounter(t, datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t), Strict: datasource.StrictRefuse})
+	err := tm.New(nil).Run(t.Context(), tm.Options{Propagation: tm.NotSupported}, func(ctx context.Context) error {
+		_, err := s.db.ExecContext(ctx, increment)
+		return err
+	})
+	require.NoError(t, err)
+}
+
 func TestStrictLogsEachCallSiteOnce(t *testing.T) {
 	var log strings.Builder
 	s, _ := openCounter(t, datasource.Config{

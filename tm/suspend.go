@@ -20,7 +20,9 @@ type Suspended struct {
 // outside still ends when ctx does, with the transaction's time-out too.
 func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 	if xid.FromContext(ctx) == "" {
-		return ctx, Suspended{settles: xid.Owner(ctx)}
+		// Mark the context as outside on purpose, so that a strict data source accepts its writes.
+		owner := xid.Owner(ctx)
+		return xid.Settling(ctx, owner), Suspended{settles: owner}
 	}
 	return xid.NewContext(ctx, ""), Suspended{xid: xid.FromContext(ctx), branchType: xid.BranchType(ctx), tx: launcher(ctx)}
 }
