@@ -330,7 +330,7 @@ func (w *world) process(address string) *exec.Cmd {
 	w.t.Helper()
 	child := exec.Command(os.Args[0])
 	child.Env = append(os.Environ(), announcing+"="+w.server.Address()+" "+w.cluster+" "+address)
-	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	child.SysProcAttr = dieWithParent()
 	require.NoError(w.t, child.Start())
 	w.t.Cleanup(func() {
 		_ = child.Process.Kill() // fails only when it has ended
