@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/client/naming"
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -38,7 +39,7 @@ const (
 // delay returns a random pause before attempt number n (from 0): each about
 // twice the one before, and random so that clients do not come back in step.
 func delay(n int) time.Duration {
-	d := min(firstDelay<<min(n, 10), lastDelay)
+	d := backoff.Delay(n, firstDelay, lastDelay)
 	return d/2 + rand.N(d)
 }
 

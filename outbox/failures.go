@@ -1,6 +1,10 @@
 package outbox
 
-import "time"
+import (
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
+)
 
 // failures is what a relay remembers of failed calls of Send. It decides when to retry.
 type failures struct {
@@ -112,8 +116,5 @@ const (
 
 // pause grows with the failures in a row.
 func pause(failures int) time.Duration {
-	if failures > 10 {
-		return longestPause
-	}
-	return min(firstPause<<max(failures-1, 0), longestPause)
+	return backoff.Delay(failures-1, firstPause, longestPause)
 }

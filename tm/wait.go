@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -24,7 +25,7 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	last := protocol.StatusUnKnown
-	for pause := firstLook; ; pause = min(2*pause, lastLook) {
+	for attempt := 0; ; attempt++ {
 		select {
 		case <-ctx.Done():
 			return last, fmt.Errorf("wait for the end of %s, which is %s: %w", x, last, whyEnded(ctx))
@@ -37,7 +38,7 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 		if last = status; settled(status) {
 			return status, nil
 		}
-		timer.Reset(pause)
+		timer.Reset(backoff.Delay(attempt, firstLook, lastLook))
 	}
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
 )
 
 // RequestWait bounds one request to a registry or a configuration centre, with the connection if there is none.
@@ -44,7 +46,7 @@ func Keep(ctx context.Context, state func(error), list func(ctx context.Context,
 // Pause waits before attempt number n (from 0) to reach a registry, each time about twice as long and
 // random, so that nodes and clients do not come back in step; or until ctx ends.
 func Pause(ctx context.Context, n int) {
-	d := min(firstPause<<min(n, 10), lastPause)
+	d := backoff.Delay(n, firstPause, lastPause)
 	timer := time.NewTimer(d/2 + rand.N(d))
 	defer timer.Stop()
 	select {

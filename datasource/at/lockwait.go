@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -88,8 +89,8 @@ func (r *Resource) holdLocks(ctx context.Context, attempt func(left time.Duratio
 // time is left: for so long the coordinator may keep its request.
 func (r *Resource) poll(ctx context.Context, wait time.Duration, what string, again func(error) bool, attempt func(left time.Duration) error) error {
 	end := time.Now().Add(wait)
-	interval := r.cfg.LockPoll
-	for {
+	for n := 0; ; n++ {
+		interval := backoff.Delay(n, r.cfg.LockPoll, maxPollGrowth*r.cfg.LockPoll)
 		left := time.Until(end)
 		if left < interval {
 			left = 0
@@ -106,6 +107,5 @@ func (r *Resource) poll(ctx context.Context, wait time.Duration, what string, ag
 		case <-ctx.Done():
 			return fmt.Errorf("waiting for %s: %w (last: %w)", what, ctx.Err(), err)
 		}
-		interval = min(2*interval, maxPollGrowth*r.cfg.LockPoll)
 	}
 }

@@ -1,11 +1,14 @@
 package action
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -68,20 +71,16 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 }
 
 func (p Policy) repeat(ctx context.Context, started time.Time, fn func(context.Context) error) error {
-	wait := p.Retry.Wait
-	if wait == 0 {
-		wait = 100 * time.Millisecond
-	}
+	first := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
 	for attempt := 1; ; attempt++ {
 		err := p.once(ctx, fn)
 		var final unretryable
 		if err == nil || errors.As(err, &final) {
 			return err
 		}
-		if attempt >= p.Retry.Attempts || !pause(ctx, wait) {
+		if attempt >= p.Retry.Attempts || !pause(ctx, backoff.Delay(attempt-1, first, math.MaxInt64)) {
 			return p.judge(err, started)
 		}
-		wait *= 2
 	}
 }
 
