@@ -3,56 +3,88 @@ package client_test
 import (
 	"context"
 	"database/sql"
+	"fmt"
 	"log"
+	"os"
+	"path/filepath"
+
+	_ "modernc.org/sqlite"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/rm/tcc"
-	"github.com/qiao-tx/qiao/rm/tcc/fence"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// A service freezes money in a try, and takes or returns it in phase two. The
-// fence keeps repeated, missing and late calls from doing harm.
+// A purchase changes two databases in AT mode: both or neither.
 func Example() {
-	type payment struct {
-		User   string `json:"user"`
-		Amount int64  `json:"amount"`
+	ctx := context.Background()
+	coordinator, err := servertest.NewServer() // in production: qiao server
+	if err != nil {
+		log.Fatal(err)
 	}
-	move := func(money, frozen int64) func(context.Context, *sql.Tx, payment) error {
-		return func(ctx context.Context, tx *sql.Tx, p payment) error {
-			_, err := tx.ExecContext(ctx, "UPDATE account SET money = money + ?, frozen = frozen + ? WHERE user = ?",
-				money*p.Amount, frozen*p.Amount, p.User)
-			return err
-		}
+	defer coordinator.Close()
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	if err != nil {
+		log.Fatal(err)
 	}
-	pay := func(ctx context.Context, db *sql.DB) error {
-		c, err := client.Open(ctx, client.Config{
-			Addresses:     []string{"127.0.0.1:8091"},
-			ApplicationID: "account-service",
-		})
-		if err != nil {
-			return err
-		}
-		defer func() { _ = c.Close(context.Background()) }()
+	defer c.Close(ctx)
 
-		f, err := fence.New(db, "")
+	dir, err := os.MkdirTemp("", "shop")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	open := func(name, schema string) *sql.DB {
+		dsn := "file:" + filepath.Join(dir, name) + "?_pragma=busy_timeout(60000)"
+		if err := createTables(ctx, dsn, schema); err != nil {
+			log.Fatal(err)
+		}
+		db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 		if err != nil {
+			log.Fatal(err)
+		}
+		return db
+	}
+	stock := open("stock.db", `CREATE TABLE stock (item TEXT PRIMARY KEY, n INTEGER);
+		INSERT INTO stock VALUES ('hat', 10)`)
+	defer stock.Close()
+	bank := open("bank.db", `CREATE TABLE account (name TEXT PRIMARY KEY, money INTEGER CHECK (money >= 0));
+		INSERT INTO account VALUES ('alice', 50)`)
+	defer bank.Close()
+
+	buy := func(ctx context.Context) error {
+		if _, err := stock.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE item = 'hat'"); err != nil {
 			return err
 		}
-		debit, err := tcc.Register(ctx, c.RM(), fence.Guard(f, fence.Action[payment]{
-			Name:    "debit",
-			Try:     move(-1, +1),
-			Confirm: move(0, -1),
-			Cancel:  move(+1, -1),
-		}))
-		if err != nil {
-			return err
+		_, err := bank.ExecContext(ctx, "UPDATE account SET money = money - 30 WHERE name = 'alice'")
+		return err // an error rolls back the stock, too
+	}
+	for range 2 { // Alice can pay only once
+		err := c.TM().Run(ctx, tm.Options{Name: "buy"}, buy)
+		var hats, money int
+		if err := stock.QueryRowContext(ctx, "SELECT n FROM stock").Scan(&hats); err != nil {
+			log.Fatal(err)
 		}
-		return c.TM().Run(ctx, tm.Options{Name: "pay"}, func(ctx context.Context) error {
-			return debit.Try(ctx, payment{"alice", 30})
-		})
+		if err := bank.QueryRowContext(ctx, "SELECT money FROM account").Scan(&money); err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("committed: %t, hats: %d, money: %d\n", err == nil, hats, money)
 	}
-	if err := pay(context.Background(), nil); err != nil {
-		log.Print(err)
+	// Output:
+	// committed: true, hats: 9, money: 20
+	// committed: false, hats: 9, money: 20
+}
+
+// createTables stands in for your migrations. AT needs an undo table in each database.
+func createTables(ctx context.Context, dsn, schema string) error {
+	db, err := sql.Open("sqlite", dsn)
+	if err != nil {
+		return err
 	}
+	defer db.Close()
+	if _, err := db.ExecContext(ctx, schema); err != nil {
+		return err
+	}
+	return datasource.CreateUndoTable(ctx, db, datasource.SQLite)
 }

@@ -4,18 +4,69 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// What must happen only if the transaction commits is left to a hook of it.
+// Run commits if the function returns nil, and rolls back if it returns an error.
+// The example of package client does this with two databases.
+func ExampleManager_Run() {
+	ctx := context.Background()
+	coordinator, err := servertest.NewServer() // in production: qiao server
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer coordinator.Close()
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close(ctx)
+
+	for _, payment := range []error{nil, errors.New("payment declined")} {
+		var id string
+		err := c.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
+			id = xid.FromContext(ctx) // statements and calls that get this ctx join the transaction
+			return payment
+		})
+		fmt.Println("error:", err)
+
+		status, err := c.TM().Wait(ctx, id) // optional: wait for the end of phase two
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("status:", status)
+	}
+	// Output:
+	// error: <nil>
+	// status: Committed
+	// error: payment declined
+	// status: Rollbacked
+}
+
+// A hook sends a mail only if the transaction commits.
 func ExampleAddHook() {
-	m := tm.New(newRecorder()) // in an application: m := c.TM(), of a client.Client
+	ctx := context.Background()
+	coordinator, err := servertest.NewServer() // in production: qiao server
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer coordinator.Close()
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close(ctx)
+
 	order := func(ctx context.Context) error {
 		tm.AddHook(ctx, tm.Hook{AfterCommit: func(context.Context, tm.Info) { fmt.Println("mail sent") }})
 		return nil
 	}
-	fmt.Println(m.Run(context.Background(), tm.Options{Name: "order"}, order))
+	fmt.Println(c.TM().Run(ctx, tm.Options{Name: "order"}, order))
 	// Output:
 	// mail sent
 	// <nil>
@@ -24,12 +75,23 @@ func ExampleAddHook() {
 // A business error need not roll back, and an audit record must stay whatever
 // becomes of the order.
 func ExampleOptions() {
-	m := tm.New(newRecorder())
+	ctx := context.Background()
+	coordinator, err := servertest.NewServer() // in production: qiao server
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer coordinator.Close()
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close(ctx)
+
 	errEmpty := errors.New("nothing in the basket")
-	err := m.Run(context.Background(), tm.Options{Name: "order", NoRollbackFor: []tm.ErrorRule{tm.Is(errEmpty)}},
+	err = c.TM().Run(ctx, tm.Options{Name: "order", NoRollbackFor: []tm.ErrorRule{tm.Is(errEmpty)}},
 		func(ctx context.Context) error {
 			audit := func(ctx context.Context) error { return nil } // SQL with ctx
-			if err := m.Run(ctx, tm.Options{Name: "audit", Propagation: tm.RequiresNew}, audit); err != nil {
+			if err := c.TM().Run(ctx, tm.Options{Name: "audit", Propagation: tm.RequiresNew}, audit); err != nil {
 				return err
 			}
 			return errEmpty // committed all the same

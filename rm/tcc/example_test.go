@@ -2,39 +2,94 @@ package tcc_test
 
 import (
 	"context"
+	"database/sql"
+	"errors"
 	"fmt"
+	"log"
+	"os"
+	"path/filepath"
 
-	"github.com/qiao-tx/qiao/protocol/xid"
+	_ "modernc.org/sqlite"
+
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/rm/tcc"
+	"github.com/qiao-tx/qiao/rm/tcc/fence"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
 )
 
-// An action reserves in its try. When the transaction ends, the coordinator has
-// the reservation used or given back.
+// Try reserves. The coordinator calls Confirm if the transaction commits, and Cancel if it rolls back.
 func ExampleRegister() {
 	ctx := context.Background()
-	coordinator := &registry{} // in an application: client.Client's RM()
-	step := func(name string) func(context.Context, reservation) error {
-		return func(_ context.Context, r reservation) error {
-			fmt.Println(name, r.Count, r.Item)
-			return nil
+	coordinator, err := servertest.NewServer() // in production: qiao server
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer coordinator.Close()
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close(ctx)
+
+	// Create the tables, as your migrations would.
+	dir, err := os.MkdirTemp("", "shop")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer os.RemoveAll(dir)
+	dsn := "file:" + filepath.Join(dir, "shop.db") + "?_pragma=busy_timeout(60000)"
+	db, err := sql.Open("sqlite", dsn)
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer db.Close()
+	_, err = db.ExecContext(ctx, "CREATE TABLE stock (free INTEGER, held INTEGER); INSERT INTO stock VALUES (10, 0)")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := fence.CreateTable(ctx, db, "sqlite"); err != nil {
+		log.Fatal(err)
+	}
+
+	type request struct{ Count int }
+	move := func(phase string, toFree, toHeld int) func(context.Context, *sql.Tx, request) error {
+		return func(ctx context.Context, tx *sql.Tx, r request) error {
+			var free, held int
+			err := tx.QueryRowContext(ctx, "UPDATE stock SET free = free + ?, held = held + ? RETURNING free, held",
+				toFree*r.Count, toHeld*r.Count).Scan(&free, &held)
+			fmt.Printf("%s: %d free, %d held\n", phase, free, held)
+			return err
 		}
 	}
-	reserve, err := tcc.Register(ctx, coordinator, tcc.Action[reservation]{
-		Name: "stock-reserve",
-		Try:  step("reserve"), Confirm: step("take"), Cancel: step("give back"),
-		Retry: tcc.Retry{Attempts: 3},
-	})
+	f, err := fence.New(db, "") // makes repeated, missing and late calls harmless
 	if err != nil {
-		fmt.Println(err)
-		return
+		log.Fatal(err)
 	}
-	inside := xid.NewContext(ctx, theXID) // in an application: what tm.Run gives
-	fmt.Println(reserve.Try(inside, reservation{"hat", 2}))
-	_, err = coordinator.resource.Commit(ctx, coordinator.branch(0)) // in an application: by the coordinator
-	fmt.Println(err)
+	reserve, err := tcc.Register(ctx, c.RM(), fence.Guard(f, fence.Action[request]{
+		Name:    "reserve",
+		Try:     move("try", -1, +1),
+		Confirm: move("confirm", 0, -1),
+		Cancel:  move("cancel", +1, -1),
+	}))
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	for _, payment := range []error{nil, errors.New("payment declined")} {
+		err := c.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
+			if err := reserve.Try(ctx, request{Count: 2}); err != nil {
+				return err
+			}
+			return payment
+		})
+		fmt.Println("error:", err)
+	}
 	// Output:
-	// reserve 2 hat
-	// <nil>
-	// take 2 hat
-	// <nil>
+	// try: 8 free, 2 held
+	// confirm: 8 free, 0 held
+	// error: <nil>
+	// try: 6 free, 2 held
+	// cancel: 8 free, 0 held
+	// error: payment declined
 }

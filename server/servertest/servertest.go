@@ -1,11 +1,8 @@
 // Package servertest runs a transaction coordinator inside a test's own process,
 // as net/http/httptest does with a web server.
 //
-// Job: start the production coordinator over a store in memory, on a port of its
-// own; stop it with the test.
-// Owner: tests of services that take part in global transactions.
-// It must not know: the services. It is not for production: what it remembers is
-// gone when it stops.
+// It is the production coordinator with an in-memory store, so it loses everything when it stops. Use [Start] in a
+// test, and [NewServer] where there is no [testing.TB].
 //
 //	c, err := client.Open(ctx, client.Config{
 //		Addresses: []string{servertest.Start(t)}, ApplicationID: "order-service",
@@ -15,9 +12,11 @@ package servertest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,27 +43,25 @@ const (
 // when the test fails or is verbose.
 func Start(t testing.TB) (address string) {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	s, err := listen(t.Context(), t.Output())
 	if err != nil {
-		t.Fatalf("start a coordinator: %v", err)
-	}
-	address = listener.Addr().String()
-	s, err := start(t.Context(), t.Output(), listener)
-	if err != nil {
-		t.Fatalf("start a coordinator: %v", errors.Join(err, listener.Close()))
+		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-		defer cancel()
-		if err := s.stop(ctx); err != nil {
+		if err := s.Close(); err != nil {
 			t.Errorf("stop the coordinator: %v", err)
 		}
 	})
-	return address
+	return s.Address
 }
 
-// server is a running coordinator: its parts in the order in which they start.
-type server struct {
+// Server is a running coordinator.
+type Server struct {
+	// Address is its host:port, for client.Config.Addresses.
+	Address string
+
+	stopOnce func() error
+	// The parts, in the order in which they start.
 	store       *memory.Store
 	coordinator *coordinator.Coordinator
 	api         *api.Server
@@ -72,14 +69,34 @@ type server struct {
 	served      chan error
 }
 
-func start(ctx context.Context, log io.Writer, listener net.Listener) (*server, error) {
+// NewServer is [Start] for code that has no [testing.TB], such as an example or TestMain. It discards the
+// coordinator's log. The caller must close the Server.
+func NewServer() (*Server, error) { return listen(context.Background(), io.Discard) }
+
+// Close stops the coordinator. Close its clients first. Further calls return the result of the first.
+func (s *Server) Close() error { return s.stopOnce() }
+
+func listen(ctx context.Context, log io.Writer) (*Server, error) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, fmt.Errorf("start a coordinator: %w", err)
+	}
+	s, err := start(ctx, log, listener)
+	if err != nil {
+		return nil, fmt.Errorf("start a coordinator: %w", errors.Join(err, listener.Close()))
+	}
+	return s, nil
+}
+
+func start(ctx context.Context, log io.Writer, listener net.Listener) (*Server, error) {
 	logger := slog.New(slog.NewTextHandler(log, nil))
 	registry := peers.New(logger)
-	s := &server{store: memory.New(), served: make(chan error, 1)}
+	s := &Server{Address: listener.Addr().String(), store: memory.New(), served: make(chan error, 1)}
+	s.stopOnce = sync.OnceValue(s.stop)
 	var err error
 	s.coordinator, err = coordinator.New(ctx, coordinator.Config{
 		Sole:  true,
-		Store: s.store, Dispatcher: registry, Address: listener.Addr().String(), Logger: logger,
+		Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger,
 	})
 	if err == nil {
 		err = s.coordinator.Start(ctx)
@@ -88,7 +105,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener) (*server, 
 		return nil, errors.Join(err, s.store.Close())
 	}
 	s.api = api.New(api.Config{
-		Address: listener.Addr().String(), Store: s.store, Coordinator: s.coordinator, Peers: registry,
+		Address: s.Address, Store: s.store, Coordinator: s.coordinator, Peers: registry,
 		Ready: func() error { return nil }, Build: build.Info{Version: "test"}, Place: "memory", Logger: logger,
 	})
 	s.gateway = gateway.New(gateway.Config{
@@ -103,7 +120,9 @@ func start(ctx context.Context, log io.Writer, listener net.Listener) (*server, 
 }
 
 // stop ends the parts in the reverse order.
-func (s *server) stop(ctx context.Context) error {
+func (s *Server) stop() error {
+	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+	defer cancel()
 	s.gateway.Stop()
 	err := s.coordinator.Drain(ctx)
 	err = errors.Join(err, s.gateway.Close(ctx), <-s.served)
