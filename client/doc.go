@@ -1,17 +1,11 @@
 // Package client connects an application to the transaction coordinator.
 //
-// Job: keep one connection to every coordinator node, register the application
-// and its resources on each, send requests to a node that can take them and
-// repeat them where that is safe, hand phase-two orders to the resources.
-// Owner: the application opens one Client, and takes from it the transaction
-// manager (TM) and what resources register with (RM).
-// It must not know: how a transaction is decided, what a resource does, SQL.
+// Call [Open] once for each process. [Client.TM] returns the transaction manager, which runs global transactions.
+// Pass [Client.RM] to datasource.Open or tcc.Register, so that a database or an action can take part in them. The
+// example shows a complete transaction. [FromFile] and [FromCentre] read a [Config] from Seata's settings.
 //
-//	c, err := client.Open(ctx, client.Config{
-//		Addresses:     []string{"127.0.0.1:8091"},
-//		ApplicationID: "order-service",
-//	})
-//	if err != nil { … }
-//	defer c.Close(context.Background())
-//	err = c.TM().Run(ctx, tm.Options{Name: "place-order"}, placeOrder)
+// A Client keeps a connection to every coordinator node, reconnects, and retries requests where that is safe. It
+// also receives the coordinator's phase-two requests, which commit or roll back the application's branches. So keep
+// it open for as long as the process runs, and give all processes of a service the same Config.ApplicationID: they
+// then finish each other's branches after a crash.
 package client

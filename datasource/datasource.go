@@ -1,19 +1,18 @@
-// Package datasource opens databases that take part in global transactions.
+// Package datasource opens SQL databases that take part in global transactions.
 //
-// Job: put the wrapper of a mode, AT or XA, around a database/sql driver and
-// register the database with the coordinator.
-// Owner: applications open their databases with it.
-// It must not know: SQL, images, how the coordinator is reached.
+// Use [Open] in place of sql.Open. It returns an ordinary *sql.DB, which ORMs can use. [Wrap] does the same for a
+// driver.Connector, and [Register] for frameworks that call sql.Open themselves.
 //
-// A statement whose context carries an XID is protected; any other statement
-// reaches the driver as it is, unparsed:
+// The default mode, [AT], records changed rows in order to restore them, and needs the tables of [CreateUndoTable].
+// [XA] uses the database's own two-phase commit.
 //
-//	db, err := datasource.Open(ctx, manager, datasource.Config{
-//		Driver: "mysql", DSN: "app:secret@tcp(db.example.com:3306)/orders",
-//	})
-//	_, err = db.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE sku = ?", sku)
+// Pass the transaction's context to every statement, or to BeginTx. Work without that context is not part of the
+// global transaction and is not rolled back with it. Config.Strict finds such writes.
 //
-// The driver is whichever the program imports; this package imports none.
+// # Drivers
+//
+// This package imports github.com/go-sql-driver/mysql, which registers the driver "mysql". Import any other driver
+// yourself, such as github.com/jackc/pgx/v5/stdlib or modernc.org/sqlite.
 package datasource
 
 import (

@@ -1,10 +1,14 @@
 // Package outbox sends messages to a broker when, and only when, the transactions that
 // wrote them have committed.
 //
-// Job: keep messages in a table of the service's database, written in the same transaction
-// as the service's own rows; a relay sends them, at least once, those with one key in order.
-// Owner: the application writes with Outbox.Put and runs a Relay in one process or several.
-// It must not know: brokers, coordinators.
+// Create the tables with [CreateTables], and call [Open] with a database from datasource.Open. [Outbox.Put] writes
+// messages in the same transaction as your own rows. [StartRelay], in one process or several, passes them to your
+// function that sends to the broker.
+//
+// Delivery is at least once, so consumers must tolerate duplicates. Messages with the same key are sent in order. A
+// message that keeps failing is set aside: monitor [Outbox.Backlog].
+//
+// # How it works
 //
 // When a global transaction under AT is over, its undo records have gone: with a commit the
 // resource manager deletes them, with a rollback they go in the same local transaction as

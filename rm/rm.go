@@ -1,9 +1,8 @@
 // Package rm is the resource manager's side of a global transaction.
 //
-// Job: the Resource interface; registering resources, branches and reports
-// with the coordinator; handing phase-two orders to the resource they name.
-// Owner: datasource and rm/tcc build Resources on it; client joins it to the wire.
-// It must not know: connections, SQL, or who began the transaction.
+// Most programs need only its errors, such as [ErrLockConflict]: packages datasource and rm/tcc provide the usual
+// resources. To write your own, implement [Resource], and register it and its branches with the [Coordinator] that
+// client.Client.RM returns. Phase-two requests may be repeated, and may reach another process than phase one did.
 package rm
 
 import (

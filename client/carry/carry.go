@@ -1,11 +1,7 @@
-// Package carry is how a global transaction travels with a call, whatever
-// framework carries it.
+// Package carry propagates a global transaction with a call, for any RPC framework.
 //
-// Job: say what a caller writes; judge what a callee received, by one Policy for
-// HTTP, gRPC, Connect, Dubbo and Triple alike.
-// Owner: the package of each framework, which moves keys and values between its
-// messages and this one.
-// It must not know: any framework, connections, or what a transaction does.
+// Most programs need only [Policy], which selects the transactions that a service joins, and pass it to the package
+// of their framework, such as client/http or client/grpc. The rest is for adding a framework.
 //
 // A call carries two plain strings, under Seata's keys: TX_XID, the transaction,
 // and TX_BRANCH_TYPE, which is TCC for a call made inside a try and AT otherwise.

@@ -1,10 +1,9 @@
-// Package centre follows Seata's configuration centres: places from which many programs have their settings.
+// Package centre watches Seata's configuration centres, which hold the settings of many programs.
 //
-// Job: what a centre has to do (Source); keeping the settings that it had last in force, and in a file, when it
-// is away, empty or has some that make no sense (Follower); the table of Seata's keys. The centres are beside the
-// registries of the same systems, in the packages below client/naming, and share their connections.
-// Owner: client and the server's command run a Follower.
-// It must not know: what the settings mean.
+// Most programs pass a [Source] to client.FromCentre. They get it from package apollo, or from a registry's package
+// below client/naming, whose connection it shares. A [Follower] applies each change. It keeps the last valid
+// settings, also in a file, while the centre is unreachable, empty or invalid. [Keys] lists what each of Seata's
+// keys sets.
 package centre
 
 import (

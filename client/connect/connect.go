@@ -1,10 +1,7 @@
-// Package connect carries a global transaction over Connect, and with it over gRPC
-// and gRPC-Web as Connect speaks them, unary calls and streams.
+// Package connect propagates a global transaction over Connect's three protocols (Connect, gRPC and gRPC-Web), in
+// unary calls and streams.
 //
-// Job: an interceptor that adds the transaction of a call's context to its headers,
-// and that gives handlers a context in the transaction of the headers.
-// Owner: the application gives it to its Connect clients and handlers.
-// It must not know: connections to a coordinator, or what a transaction does.
+// Add [Interceptor] to both clients and handlers:
 //
 //	interceptors := connect.WithInterceptors(qiaoconnect.Interceptor(carry.Policy{}))
 //	path, handler := stockconnect.NewStockHandler(service, interceptors)

@@ -2,12 +2,9 @@
 // dubbo (Hessian2) and triple, in single calls and in streams, between Go and
 // Java services.
 //
-// Job: a consumer filter that sends the XID of a call's context along, a provider
-// filter that binds what came along to the handler's context; TCC actions whose
-// try is a call of a Dubbo service.
-// Owner: the application calls Register when it starts, and names the filters
-// where it makes its dubbo-go clients and servers.
-// It must not know: connections to a coordinator, or what a transaction does.
+// Call [Register] when the process starts. Then add [ConsumerFilter] to each client and [ProviderFilters] to each
+// server. [Try] serves a TCC action over Dubbo. By default, a call inside a transaction is not retried: see
+// Config.AllowRetries.
 //
 //	dubbo.Register(dubbo.Config{})
 //	cli, err := client.NewClient(client.WithClientFilter(dubbo.ConsumerFilter))

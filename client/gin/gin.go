@@ -1,9 +1,7 @@
 // Package gin carries a global transaction into the handlers of a gin router.
 //
-// Job: a gin.HandlerFunc that gives the request a context in the transaction of its
-// headers. To call further services, wrap the http.Client with client/http.Transport.
-// Owner: the application uses it on its router, before the handlers.
-// It must not know: connections to a coordinator, or what a transaction does.
+// Add [Middleware] to the router, before the handlers. To call further services, use the Transport of package
+// client/http.
 //
 //	router := gin.New()
 //	router.Use(qiaogin.Middleware(carry.Policy{}))

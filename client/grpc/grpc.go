@@ -1,10 +1,7 @@
 // Package grpc carries a global transaction over gRPC, unary calls and streams.
 //
-// Job: interceptors that add the transaction of a call's context to its metadata,
-// and that give handlers a context in the transaction of the metadata.
-// Owner: the application gives DialOptions to its grpc.NewClient and ServerOptions
-// to its grpc.NewServer.
-// It must not know: connections to a coordinator, or what a transaction does.
+// Pass [DialOptions] to grpc.NewClient and [ServerOptions] to grpc.NewServer. A handler's context then carries the
+// transaction of its caller.
 //
 // The metadata are those of Java Seata's gRPC interceptors, so that either end may
 // be a Java one: tx_xid and tx_branch_type, lower case as HTTP/2 wants.

@@ -1,10 +1,8 @@
-// Package http carries a global transaction over net/http.
+// Package http propagates a global transaction over net/http.
 //
-// Job: a Transport that adds the transaction of a request's context to its
-// headers, and a Middleware that gives the handler a context in the transaction
-// of the headers.
-// Owner: the application wraps its http.Client and its handlers.
-// It must not know: connections to a coordinator, or what a transaction does.
+// In the calling service, give the http.Client a [Transport], and create each request with the transaction's
+// context. In the called service, wrap the handler with [Middleware], and pass the request's context to each
+// statement. The middleware trusts the XID that it receives, so do not expose it to untrusted callers.
 //
 // The headers are Seata's TX_XID and TX_BRANCH_TYPE, so Java services join as
 // well. Some proxies drop headers with an underscore unless told otherwise (nginx:

@@ -1,10 +1,10 @@
-// Package naming finds transaction coordinators.
+// Package naming is service discovery for transaction coordinators.
 //
-// Job: what a registry of coordinator nodes has to do (Resolver, Watcher,
-// Announcer), and the resolvers that need no registry: a fixed list, and one that
-// remembers what another found. Registries are packages below this one.
-// Owner: client asks a Resolver now and again; a server runs an Announcer.
-// It must not know: connections, or what is done with the addresses.
+// A client finds the nodes with the [Resolver] in its Config. The packages below this one have a Resolver for each
+// registry. [NewStatic] returns a fixed list. [Remember] caches another Resolver's result in a file, so that a
+// service can start while its registry is down.
+//
+// To add a registry, implement [Watcher] and [Announcer], and test them with package namingtest.
 package naming
 
 import (

@@ -1,10 +1,8 @@
 // Package pixiu is a filter for Apache Dubbo-go-Pixiu, a gateway from HTTP to Dubbo, Triple and HTTP: for each route it
 // begins a global transaction and decides it by the service's answer, or passes on the one that a request brings.
 //
-// Job: the HTTP filter dgp.filter.http.qiao; hand the transaction to Pixiu's Dubbo client.
-// Owner: the program that runs Pixiu calls Register before Pixiu starts, as gateway/main.go does. The module is its own, since
-// Pixiu is heavy.
-// It must not know: the services, or how Pixiu reaches them.
+// Call [Register] before Pixiu starts, as gateway/main.go does, and add the HTTP filter dgp.filter.http.qiao with a
+// [Config] to Pixiu's configuration. This is a separate module, since Pixiu has many dependencies.
 //
 // docs/gateways.md is its manual.
 package pixiu

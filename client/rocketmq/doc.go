@@ -1,11 +1,8 @@
 // Package rocketmq sends messages of RocketMQ that belong to a global transaction.
 //
-// Job: a message as a branch: stored by the broker at once, delivered when the global
-// transaction commits, dropped when it rolls back; the transaction that a message carries,
-// for its consumer.
-// Owner: the application opens a Producer for each producer group, and gives Context the
-// messages that it consumes.
-// It must not know: databases, or what a transaction does beside the message.
+// Call [NewProducer] once for each producer group. [Producer.Send] makes a message a branch: the broker stores it
+// at once, delivers it if the transaction commits, and drops it if it rolls back. Consumers call [Context] for each
+// message, and must tolerate duplicates.
 //
 //	producer, err := rocketmq.NewProducer(ctx, c, rocketmq.Config{
 //		NameServers: []string{"10.0.0.7:9876"}, Group: "orders",

@@ -1,9 +1,8 @@
 // Package sentinel guards global transactions with Alibaba's Sentinel (sentinel-golang).
 //
-// Job: ask Sentinel before a transaction begins, and tell it how the transaction ended; put rules in force that come
-// from the program, from documents in a configuration centre, or from OpenSergo.
-// Owner: the application sets a Guard in client.Config.TM and, for rules in a configuration centre, runs the follower.
-// It must not know: connections to a coordinator, or how a centre keeps its documents.
+// Set a [Guard] in client.Config.TM. It checks Sentinel's rules before a transaction begins, and reports the result
+// afterwards. [Guard.Load] applies rules from the program or from [OpenSergo]; [Guard.Follow] watches rules in a
+// configuration centre.
 //
 // Sentinel's resource is the name of the transaction (tm.Options.Name), or "default" if it has none. Its rules and
 // counts belong to the whole process.

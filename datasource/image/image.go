@@ -1,10 +1,7 @@
 // Package image holds rows as they were before and after a statement.
 //
-// Job: typed values that survive the way through a driver, an undo record and
-// back into the database; comparison of images; the text of global lock keys.
-// Owner: datasource/at takes images and compares them, datasource/undo writes
-// them down.
-// It must not know: connections, JSON, or when a transaction commits.
+// Its typed values survive the round trip through a driver, an undo record and back into the database. It also
+// compares images and formats the keys of global row locks. It does no I/O.
 package image
 
 import (

@@ -1,10 +1,7 @@
-// Package meta reads what a database's catalogue says of a table, and keeps it
-// for a while.
+// Package meta reads table metadata from a database's catalogue, and caches it.
 //
-// Job: the schema.Table of a name, read over the caller's connection; one read
-// for many callers; a cache that forgets.
-// Owner: datasource/at holds one Cache for each database.
-// It must not know: statements, images, transactions.
+// AT holds one [Cache] for each database. It reads over the caller's connection, concurrent callers share one read,
+// and entries expire.
 package meta
 
 import (

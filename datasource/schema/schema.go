@@ -1,8 +1,7 @@
 // Package schema describes tables and columns as AT needs them.
 //
-// Job: Dialect, Table, Column and quoting, as plain values.
-// Owner: datasource/meta fills them from a database's catalogue.
-// It must not know: connections, SQL statements, images.
+// Programs need only [Dialect], which package datasource has under the same name. [Table] and [Column] are plain
+// values, read from a database's catalogue.
 package schema
 
 import (

@@ -1,9 +1,7 @@
 // Package sqlparse reduces SQL to the small Statement that AT works on.
 //
-// Job: parse one statement of a dialect; say what AT has to do for it, or why
-// AT cannot protect it.
-// Owner: datasource/at calls it for statements inside a global transaction only.
-// It must not know: connections, schemas, images.
+// [Parse] reads one statement, and returns what AT must do for it or why AT cannot protect it. It works on the text
+// alone, without a connection or a schema.
 package sqlparse
 
 import (

@@ -1,11 +1,5 @@
-// Package undo writes images down so that a rollback can undo a branch, in the
-// form that Java Seata's Jackson parser writes and reads.
-//
-// Job: undo records to and from JSON, and what undo_log says beside them; the
-// statements that put rows back.
-// Owner: datasource/at packs and stores the JSON and runs the statements.
-// It must not know: connections, compression, the coordinator, when an undo is
-// allowed.
+// Package undo encodes and decodes undo records, in the JSON format of Java Seata's Jackson parser, and builds the
+// statements that restore rows. Package at compresses and stores the records, and runs the statements.
 package undo
 
 import (

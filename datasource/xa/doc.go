@@ -1,10 +1,8 @@
-// Package xa makes a database take part in global transactions by its own
-// two-phase commit: the XA mode.
+// Package xa implements XA mode, which uses the two-phase commit of MySQL, MariaDB or PostgreSQL.
 //
-// Job: wrap a driver so that a local transaction inside a global one becomes a
-// branch that the database prepares; carry out phase two, on whatever session
-// the database lets it.
-// Owner: datasource opens it around a user's driver.
-// It must not know: what statements say beyond their first words, who began the
-// transaction, how the coordinator is reached.
+// Most programs use it through datasource.Open, with the mode XA. [Open] wraps a driver's connector, so that each
+// local transaction in a global one becomes a branch that the database prepares. [InDoubt] lists prepared branches.
+//
+// A branch holds its locks until the global transaction ends, also against later branches of that transaction: see
+// [ErrSelfDeadlock] and docs/xa.md.
 package xa

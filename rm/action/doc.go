@@ -1,9 +1,6 @@
-// Package action is what the branches have in common whose phases are functions
-// of the application: TCC actions and calls with a compensation.
+// Package action has what TCC actions (rm/tcc) and compensable calls (rm/compensation) share.
 //
-// Job: carry a branch's argument in the form that Java Seata's participants read
-// and write (the action context); run a function of phase two within its time and
-// its repetitions; tell the coordinator how it went.
-// Owner: rm/tcc and rm/compensation build their resources on it.
-// It must not know: connections, SQL, or who decides the transaction.
+// In their functions, [BranchFrom] returns the current branch, [Share] passes a result of phase one to phase two,
+// and [Unretryable] stops the retries that [Retry] configures. The rest is for implementing such resources: it
+// encodes a branch's argument as Java Seata's action context, and calls the functions of phase two.
 package action

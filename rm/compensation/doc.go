@@ -2,10 +2,7 @@
 // call and the function that takes it back: Seata's saga annotation mode
 // (@CompensationBusinessAction).
 //
-// Job: register a call with the coordinator; run it as a branch; carry its
-// argument to the compensation, in the form that Java Seata reads and writes.
-// Owner: the application declares calls; rm hands it phase two.
-// It must not know: connections, SQL, or who decides the transaction.
+// [Register] each [Action] when the process starts, and run it with [Handle.Call] inside a global transaction.
 //
 // The call is final when it returns: others see what it did, and when the
 // transaction commits nothing follows. Only a rollback calls the compensation,

@@ -2,10 +2,8 @@
 // written, its pieces leave the stock (AT) and its points are reserved (TCC), in
 // three databases behind two Dubbo services; all of it or nothing.
 //
-// Job: show where the transaction is wired: dubbo.go names the filters, order.go
-// begins, stock.go and points.go take part.
-// Owner: readers. The shop in samples/shop is the large example.
-// It must not know: more of dubbo-go than two services without a registry need.
+// dubbo.go sets up the filters, order.go begins the transaction, and stock.go and points.go take part. samples/shop
+// is a larger example.
 package main
 
 import (

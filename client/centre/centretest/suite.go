@@ -1,8 +1,6 @@
 // Package centretest is the conformance suite that every configuration centre must pass.
 //
-// Job: start a real centre, change, kill, empty and damage it, and see what a Follower makes of that.
-// Owner: the tests of the centres.
-// It must not know: how a centre keeps its settings.
+// [Run] starts a real centre, changes, kills, empties and damages it, and checks how a centre.Follower reacts.
 package centretest
 
 import (

@@ -1,11 +1,9 @@
 // Package sagaservice calls the services of sagas over Dubbo, by generic calls:
 // without the interfaces of the providers, which may be Java's or Go's.
 //
-// Job: a state's call as a generic call, its answer as JSON's values or as an error
-// that Catch, Retry and Status can name by the provider's exception.
-// Owner: the application puts an Invoker into saga.Config.Invokers, under the
-// ServiceType that its machines use.
-// It must not know: states, instances, the log.
+// Call dubbo.Register, create an [Invoker] with [New], and put it into saga.Config.Invokers under the ServiceType
+// that your state machines use. Results become JSON values. Catch, Retry and Status can match an error by the
+// provider's exception class.
 package sagaservice
 
 import (

@@ -1,12 +1,10 @@
 // Package etcd is Seata's registry in etcd (type etcd3): coordinator nodes list
 // themselves under keys with a lease, and clients find them there.
 //
-// Job: a naming.Resolver, Watcher and Announcer on etcd, with the keys and values
-// of Java Seata (org.apache.seata.discovery.registry.etcd3.EtcdRegistryServiceImpl),
-// so that either end can be a Java one.
-// Owner: an application makes a Registry for its client, a server one to be listed.
-// It must not know: the connections to coordinators, configuration files other than
-// Seata's.
+// Create a [Registry] with [New], pass it as client.Config.Resolver, and close it after the client. [FromFile]
+// reads its [Config] from Seata's files. [Registry.Centre] returns the configuration centre. The keys and values
+// are those of Java Seata (org.apache.seata.discovery.registry.etcd3.EtcdRegistryServiceImpl), so either end can be
+// Java.
 //
 // A node at 10.0.0.1:8091 of the cluster "default" has the key
 // registry-seata-default-10.0.0.1:8091 with the value 10.0.0.1:8091. Java looks for

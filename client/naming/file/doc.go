@@ -1,9 +1,8 @@
 // Package file is Seata's file registry: the coordinator nodes of a transaction
 // service group are in a configuration file that Java services have, too.
 //
-// Job: read the group's cluster (service.vgroupMapping.<group>) and that cluster's
-// nodes (service.<cluster>.grouplist) from file.conf, registry.conf, a .properties
-// file or a Spring Boot application.yml.
-// Owner: the application makes a Resolver and gives it to its client.
-// It must not know: connections, other registries.
+// Pass the result of [New] as client.Config.Resolver, or let client.FromFile do so. It reads the group's cluster
+// (service.vgroupMapping.<group>) and that cluster's nodes (service.<cluster>.grouplist) from file.conf,
+// registry.conf, a .properties file or a Spring Boot application.yml. [NewCentre] uses such a file as a
+// configuration centre.
 package file

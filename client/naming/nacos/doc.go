@@ -1,10 +1,10 @@
 // Package nacos is Seata's registry in Nacos (type nacos): coordinator nodes list themselves as ephemeral
 // instances of a service, and clients find them there.
 //
-// Job: a naming.Resolver, Watcher and Announcer on Nacos from 2.0 on, with the names that Java Seata uses
-// (org.apache.seata.discovery.registry.nacos.NacosRegistryServiceImpl), so that either end can be a Java one.
-// Owner: an application makes a Registry for its client, a server one to be listed.
-// It must not know: the connections to coordinators, configuration files other than Seata's.
+// Create a [Registry] with [New], pass it as client.Config.Resolver, and close it after the client. [FromFile]
+// reads its [Config] from Seata's files. [Registry.Centre] returns the configuration centre. Nacos 2.0 or later is
+// required. The names are those of Java Seata (org.apache.seata.discovery.registry.nacos.NacosRegistryServiceImpl),
+// so either end can be Java.
 //
 // A node at 10.0.0.1:8091 is an instance of the service seata-server in the group DEFAULT_GROUP, with the
 // cluster "default". Nacos lists it as long as the node's connection is open.

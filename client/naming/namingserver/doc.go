@@ -1,11 +1,9 @@
 // Package namingserver is Seata's own naming server as a registry (type seata): coordinator nodes register there, and
 // clients look for the nodes of their transaction service group.
 //
-// Job: a naming.Resolver, Watcher and Announcer on the naming server's HTTP API, as Java Seata uses it
-// (org.apache.seata.discovery.registry.namingserver.NamingserverRegistryServiceImpl), so that either end can be a Java
-// one.
-// Owner: an application makes a Registry for its client, a server one to be listed.
-// It must not know: the connections to coordinators, configuration files other than Seata's.
+// Create a [Registry] with [New], pass it as client.Config.Resolver, and close it after the client. [FromFile]
+// reads its [Config] from Seata's files. It uses the HTTP API as Java Seata does
+// (org.apache.seata.discovery.registry.namingserver.NamingserverRegistryServiceImpl), so either end can be Java.
 //
 // The naming server itself keeps which cluster serves a group, so clients need no service.vgroupMapping. It learns that
 // from the nodes: each repeats every few seconds where it is and which groups are mapped to its cluster. Several naming

@@ -1,8 +1,5 @@
-// Package webapi asks registries and configuration centres that have an HTTP API.
-//
-// Job: one question and its JSON answer, within bounds of time and size.
-// Owner: the registries of such systems.
-// It must not know: what the questions mean.
+// Package webapi is the HTTP client that registries and configuration centres share. It sends a request and decodes
+// the JSON response, with limits on time and size.
 package webapi
 
 import (

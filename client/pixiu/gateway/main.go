@@ -1,8 +1,6 @@
 // Command gateway is Pixiu with the filter dgp.filter.http.qiao.
 //
-// Job: an example, which docs/gateways.md explains; the tests run it.
-// Owner: who builds a Pixiu of their own.
-// It must not know: routes and services, which are in Pixiu's configuration.
+// Use it as a starting point for your own build of Pixiu. See docs/gateways.md.
 package main
 
 import (

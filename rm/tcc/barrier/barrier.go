@@ -2,11 +2,9 @@
 // connection to a coordinator, and are called by a service that has one, through
 // package rm/tcc/remote.
 //
-// Job: read from a call's headers which branch it is for and what is asked; run
-// the participant's function at most once for it, whatever is repeated, missing
-// or late.
-// Owner: the participant. Programs in other languages read the same headers.
-// It must not know: coordinators or connections to them.
+// [Handler] serves an action over HTTP. In other servers, read the [Barrier] with [FromHeader] or [FromMetadata]
+// and call [Barrier.Do]. Each operation then takes effect at most once, even if calls are repeated, missing or
+// late. The database needs the table of package fence. Programs in other languages can read the same headers.
 package barrier
 
 import (

@@ -1,9 +1,8 @@
 // Command gateway is a service behind a gateway such as Pixiu: over Dubbo, with a registry, over Triple or over HTTP.
 //
-// Job: take a piece of an item out of the stock, in the transaction of the call, and ask another service to do the same. Items
-// named broken and slow make it fail, or wait, when that is done.
-// Owner: readers of docs/gateways.md, and the tests of client/pixiu.
-// It must not know: the gateway.
+// It takes one piece of an item out of the stock, in the transaction of the call, and asks another service to do
+// the same. The items "broken" and "slow" then make it fail or wait. See docs/gateways.md; the tests of
+// client/pixiu run it.
 package main
 
 import (

@@ -1,9 +1,7 @@
 // Package ormtest runs the calls of an ORM in global transactions on real databases.
 //
-// Job: run each call on the plain driver, in a global transaction that commits, and in one
-// that rolls back; compare the answers and the rows.
-// Owner: the tests of the packages beside it.
-// It must not know: any ORM.
+// It runs each call on the plain driver, in a global transaction that commits, and in one that rolls back, and
+// compares the results and the rows.
 package ormtest
 
 import (

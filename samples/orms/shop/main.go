@@ -1,8 +1,6 @@
 // Shop is a small shop written in GORM: two services, each with a database of its own.
 //
-// Job: show a global transaction over two GORM databases.
-// Owner: a sample. With a coordinator on 127.0.0.1:8091, run it in samples/orms: go run ./shop
-// It must not know: how its rows are protected.
+// One global transaction spans both. With a coordinator on 127.0.0.1:8091, run "go run ./shop" in samples/orms.
 package main
 
 import (

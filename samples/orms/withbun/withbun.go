@@ -1,8 +1,4 @@
-// Package withbun uses bun in global transactions.
-//
-// Job: show how bun gets a database that takes part, and a small model.
-// Owner: a sample; its tests show which calls of bun work.
-// It must not know: how its rows are protected.
+// Package withbun shows how to use bun in global transactions. Its tests show which calls work.
 package withbun
 
 import (

@@ -1,8 +1,4 @@
-// Package withent uses ent in global transactions.
-//
-// Job: show how ent gets a database that takes part.
-// Owner: a sample; its tests show which calls of ent work.
-// It must not know: how its rows are protected.
+// Package withent shows how to use ent in global transactions. Its tests show which calls work.
 package withent
 
 import (

@@ -1,8 +1,4 @@
-// Package withgorm uses GORM in global transactions.
-//
-// Job: show how GORM gets a database that takes part, and a small model.
-// Owner: a sample; its tests show which calls of GORM work.
-// It must not know: how its rows are protected.
+// Package withgorm shows how to use GORM in global transactions. Its tests show which calls work.
 package withgorm
 
 import (

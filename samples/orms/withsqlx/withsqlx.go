@@ -1,8 +1,4 @@
-// Package withsqlx uses sqlx in global transactions.
-//
-// Job: show how sqlx gets a database that takes part, and a small model.
-// Owner: a sample; its tests show which calls of sqlx work.
-// It must not know: how its rows are protected.
+// Package withsqlx shows how to use sqlx in global transactions. Its tests show which calls work.
 package withsqlx
 
 import (

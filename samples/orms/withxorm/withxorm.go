@@ -1,8 +1,4 @@
-// Package withxorm uses xorm in global transactions.
-//
-// Job: show how xorm gets a database that takes part, and a small model.
-// Owner: a sample; its tests show which calls of xorm work.
-// It must not know: how its rows are protected.
+// Package withxorm shows how to use xorm in global transactions. Its tests show which calls work.
 package withxorm
 
 import (

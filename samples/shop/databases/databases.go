@@ -1,8 +1,4 @@
-// Package databases opens the databases of the shop's services.
-//
-// Job: a database as a mode wants it, on MySQL, MariaDB or in a SQLite file.
-// Owner: the programs that run a service hand Open to package service.
-// It must not know: what the services do with their databases.
+// Package databases opens the databases of the shop's services for each mode, on MySQL, MariaDB or SQLite.
 package databases
 
 import (

@@ -1,9 +1,7 @@
 // Command overdubbo runs a service of the shop whose calls travel over Dubbo or
 // Triple.
 //
-// Job: a service.Transport on dubbo-go, and the command that runs a service on it.
-// Owner: samples/shop. It is a module of its own, since dubbo-go is heavy.
-// It must not know: what the calls do.
+// It implements service.Transport on dubbo-go, and is a separate module because of that dependency.
 package main
 
 import (

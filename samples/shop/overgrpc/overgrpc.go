@@ -1,8 +1,4 @@
-// Package overgrpc carries the calls of the shop over gRPC.
-//
-// Job: a service.Transport whose calls are those of proto/shop.proto.
-// Owner: samples/shop.
-// It must not know: what the calls do.
+// Package overgrpc implements the shop's service.Transport over gRPC, with the calls of proto/shop.proto.
 package overgrpc
 
 import (

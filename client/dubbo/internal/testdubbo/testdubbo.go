@@ -1,8 +1,4 @@
-// Package testdubbo sets dubbo-go up for the tests of this module.
-//
-// Job: keep dubbo-go's heartbeats and log out of the tests.
-// Owner: tests only.
-// It must not know: what is tested.
+// Package testdubbo keeps dubbo-go's heartbeats and log out of the tests of this module.
 package testdubbo
 
 import (

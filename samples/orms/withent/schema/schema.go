@@ -1,8 +1,6 @@
 // Package schema is the model from which ent generates the package entgen.
 //
-// Job: two entities with one association of each kind.
-// Owner: go generate in the package above.
-// It must not know: databases.
+// It has two entities with one association of each kind. Run go generate in the package above.
 package schema
 
 import (
