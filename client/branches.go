@@ -13,22 +13,20 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// ruleOutWait bounds the attempt to roll back a transaction whose commit must
+// preventCommitWait bounds the attempt to roll back a transaction whose commit must
 // be ruled out in another process.
-const ruleOutWait = 5 * time.Second
+const preventCommitWait = 5 * time.Second
 
-// holdsLocks is Seata's way to say that the caller holds local locks. Our own
-// coordinator alone is told. On one of Seata 1.8.0 with its file store, a
-// registration that says so and meets a conflict leaves locks behind that nobody
-// holds, on the rows listed after the one in conflict, until the coordinator is
-// restarted (io.seata.server.storage.file.lock.FileLocker).
+// holdsLocks is Seata's way to say that the caller holds local locks. It is sent only to Qiao's coordinator. On one
+// of Seata 1.8.0 with its file store, a registration that says so and meets a conflict leaves locks behind that
+// nobody holds, on the rows listed after the one in conflict, until the coordinator is restarted
+// (io.seata.server.storage.file.lock.FileLocker).
 const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
 
 // branches is the Client as a rm.Coordinator.
 type branches struct{ c *Client }
 
-// RegisterResource tells all connected nodes; the others learn it when they
-// connect.
+// RegisterResource registers with all connected nodes, and with the others when they connect.
 func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	const op = "register resource"
 	c := b.c
@@ -41,13 +39,13 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	if err := c.resources.Add(r); err != nil {
 		return fmt.Errorf("%s: %w", op, err)
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, c.times.Load().rm, errTooLong)
+	ctx, cancel := context.WithTimeoutCause(ctx, c.timeouts.Load().rm, errRequestTimeout)
 	defer cancel()
 	generation, links := c.pool.nextGeneration()
 	told := make(chan struct{}, len(links))
 	for _, l := range links {
 		spawned := c.spawn(func() {
-			b.tell(ctx, l, r.ID(), generation)
+			b.registerAt(ctx, l, r.ID(), generation)
 			told <- struct{}{}
 		})
 		if !spawned {
@@ -60,7 +58,7 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 		case <-ctx.Done(): // take says why
 		}
 	}
-	_, err := c.pool.take(ctx, choice{fits: func(l *link) bool { return l.resources >= generation }})
+	_, err := c.pool.pick(ctx, criteria{fits: func(l *link) bool { return l.resources >= generation }})
 	if err != nil {
 		c.resources.Remove(r)
 		return &rm.Unavailable{Op: op, SafeToRetry: true, Cause: err}
@@ -75,27 +73,27 @@ func (b branches) AfterClose(f func()) {
 	}
 }
 
-// tell makes a resource known to a connected node. It goes on when ctx has ended:
-// a caller that gives up must not leave a node half informed.
-func (b branches) tell(ctx context.Context, l *link, id string, generation int) {
+// registerAt registers a resource with a connected node. It continues after ctx has ended: a caller that gives up
+// must not leave the registration half done.
+func (b branches) registerAt(ctx context.Context, l *link, id string, generation int) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.c.cfg.ConnectTimeout)
 	defer cancel()
-	if err := b.c.tellResources(ctx, l, []string{id}); err != nil {
+	if err := b.c.registerResources(ctx, l, []string{id}); err != nil {
 		// The connection is of no use without the resource. The next one begins
 		// with all of them.
 		l.conn.Close(fmt.Errorf("register resource %q: %w", protocol.HideCredentials(id), err))
 		return
 	}
-	b.c.pool.learned(l, generation)
+	b.c.pool.markRegistered(l, generation)
 }
 
-// RegisterBranch is repeated by its key, within ctx and Config.RMTimeout, when it is in
-// doubt whether there is a branch: the connection broke, no answer comes, or the store of
-// the coordinator did not confirm it. A coordinator that knows no keys, as Java's, would
-// make a second branch: it is asked again only for AT, after the connection broke, as
-// an AT branch does nothing before its local transaction has committed, or for a saga, whose
-// branches get no orders. For the other modes a branch registered twice would be confirmed
-// twice: what stays in doubt rules out the commit.
+// RegisterBranch retries with its idempotency key, within ctx and Config.RMTimeout, while the registration is in
+// doubt: the connection broke, no response came, or the coordinator's store did not confirm the write.
+//
+// A coordinator without keys, such as Java's, would create a second branch. There, only two kinds are retried: AT
+// after a broken connection, since its branch does nothing before the local commit, and sagas, whose branches get no
+// phase-two requests. In other modes a duplicate branch would be confirmed twice, so remaining doubt prevents the
+// commit.
 func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
 	message := protocol.BranchRegister{
 		XID: r.XID, Type: r.Type, ResourceID: r.ResourceID,
@@ -108,11 +106,11 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if r.HoldsLocks && r.ApplicationData == "" {
 		hinted := message
 		hinted.ApplicationData = holdsLocks
-		question.ours = &hinted
+		question.forQiao = &hinted
 	}
-	answer, err := b.ask(ctx, "register branch", question)
-	if err != nil && answer.doubt && kindOf(&message) == registers {
-		b.ruleOutCommit(ctx, r.XID, err)
+	answer, err := b.call(ctx, "register branch", question)
+	if err != nil && answer.inDoubt && kindOf(&message) == kindRegister {
+		b.preventCommit(ctx, r.XID, err)
 	}
 	if err != nil {
 		return 0, err
@@ -125,14 +123,13 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	return result.BranchID, nil
 }
 
-// ruleOutCommit sees to it that a transaction with a branch that may or may not
-// be registered is not committed: by a mark where this process began it, else by
-// rolling it back. If that fails, what is left is the error that the caller gets.
-func (b branches) ruleOutCommit(ctx context.Context, x string, cause error) {
+// preventCommit keeps a transaction with a registration in doubt from committing. It marks it rollback-only if this
+// process began it, and otherwise rolls it back. If that fails, only the caller's error prevents the commit.
+func (b branches) preventCommit(ctx context.Context, x string, cause error) {
 	if tm.SetRollbackOnly(ctx, cause) {
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ruleOutWait)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), preventCommitWait)
 	defer cancel()
 	for n := 0; ; n++ {
 		status, err := transactions(b).Rollback(ctx, x)
@@ -149,7 +146,7 @@ func (b branches) ruleOutCommit(ctx context.Context, x string, cause error) {
 }
 
 func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
-	answer, err := b.ask(ctx, "report branch", request{
+	answer, err := b.call(ctx, "report branch", request{
 		message: &protocol.BranchReport{
 			XID: r.XID, BranchID: r.ID, Status: r.Status, ResourceID: r.ResourceID,
 			ApplicationData: r.ApplicationData, Type: r.Type,
@@ -164,7 +161,7 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 
 // wait is a value of protocol.HeadWait. A request must be answered before it counts as lost.
 func (b branches) wait(wait time.Duration) string {
-	longest := max(b.c.times.Load().rm/silences, leastSilence) / 2
+	longest := max(b.c.timeouts.Load().rm/attemptsPerTimeout, minAttemptTimeout) / 2
 	return strconv.FormatInt(min(max(wait, 0), longest).Milliseconds(), 10)
 }
 
@@ -185,11 +182,11 @@ func (b branches) AwaitLocksHolding(ctx context.Context, x string, t protocol.Br
 	message := protocol.GlobalLockQuery{XID: x, Type: t, ResourceID: resourceID, LockKey: lockKey}
 	hinted := message
 	hinted.ApplicationData = holdsLocks
-	return b.checkLocks(ctx, request{message: &message, ours: &hinted, xid: x, wait: b.wait(wait)})
+	return b.checkLocks(ctx, request{message: &message, forQiao: &hinted, xid: x, wait: b.wait(wait)})
 }
 
 func (b branches) checkLocks(ctx context.Context, r request) error {
-	answer, err := b.ask(ctx, "check locks", r)
+	answer, err := b.call(ctx, "check locks", r)
 	if err != nil {
 		return err
 	}
@@ -203,15 +200,15 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	return nil
 }
 
-// CheckTables implements rm.TableChecker. A coordinator that does not know the question
-// takes it for one about no rows, and does not confirm that it has looked.
+// CheckTables implements rm.TableChecker. A coordinator without this extension sees a query for no rows, and its
+// response lacks the confirmation that tables were checked.
 func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables []string) error {
 	const op = "check the locks of whole tables"
 	var key strings.Builder
 	for _, table := range tables {
 		key.WriteString(table + ":;")
 	}
-	answer, err := b.ask(ctx, op, request{
+	answer, err := b.call(ctx, op, request{
 		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: key.String()},
 		xid:     x, tables: true,
 	})
@@ -242,8 +239,8 @@ func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflic
 	return conflict
 }
 
-func (b branches) ask(ctx context.Context, op string, r request) (reply, error) {
-	answer, err := b.c.ask(ctx, b.c.times.Load().rm, op, r)
+func (b branches) call(ctx context.Context, op string, r request) (reply, error) {
+	answer, err := b.c.call(ctx, b.c.timeouts.Load().rm, op, r)
 	result, ok := protocol.ResultOf(answer.Message)
 	if err != nil || !ok || result.Code == protocol.ResultSuccess {
 		return answer, err

@@ -16,24 +16,23 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// errTooLong ends a request that has waited for its configured time.
-var errTooLong = errors.New("no answer within the configured time")
+// errRequestTimeout ends a request that has waited for its configured time.
+var errRequestTimeout = errors.New("no answer within the configured time")
 
 const (
-	// silences is in how many parts a request that may be asked again divides its time.
-	silences = 3
-	// leastSilence keeps short times from being divided: a coordinator that is busy
-	// would have to answer more.
-	leastSilence = time.Second
-	// lateAnswers is how many answers to the attempts at one request are kept until its caller looks at them.
+	// attemptsPerTimeout is how many attempts share the time-out of a retryable request.
+	attemptsPerTimeout = 3
+	// minAttemptTimeout keeps short time-outs from being divided, which would add load to a busy coordinator.
+	minAttemptTimeout = time.Second
+	// lateAnswers is how many responses to earlier attempts are buffered for one request.
 	lateAnswers = 8
 )
 
-// request is one question to the coordinator.
+// request is a message for the coordinator, with what its routing and retries need.
 type request struct {
 	message protocol.Message
-	// ours is what nodes of ours get instead, unless it is nil.
-	ours protocol.Message
+	// forQiao, if not nil, replaces message for Qiao's nodes.
+	forQiao protocol.Message
 	// xid is the transaction it is about; its node is preferred. May be empty.
 	xid string
 	// key and wait (protocol.HeadWait) go to nodes that understand them.
@@ -44,29 +43,29 @@ type request struct {
 	late bool
 }
 
-// choose says which link to take after last, as v says.
-func (r request) choose(last *link, v verdict) choice {
-	c := choice{not: last}
+// choose returns the criteria for the link of the attempt after last.
+func (r request) choose(last *link, v retryDecision) criteria {
+	c := criteria{avoid: last}
 	if address, _, err := xid.Parse(r.xid); err == nil {
 		c.address, _ = naming.FromSeata(address) // what is no address matches no node
 	}
-	ours := func(l *link) bool { return l.qiao }
+	isQiao := func(l *link) bool { return l.qiao }
 	switch {
-	case kindOf(r.message) == begins:
+	case kindOf(r.message) == kindBegin:
 		c.fits = func(l *link) bool { return !l.leaving }
-	case v == askByKey:
-		c.better = ours
-	case v == askByKeyOnly:
-		c.fits = ours
+	case v == retryPreferQiao:
+		c.prefer = isQiao
+	case v == retryOnlyQiao:
+		c.fits = isQiao
 	}
 	return c
 }
 
-// on is r as l gets it, with its head map.
-func (r request) on(l *link) (message protocol.Message, head map[string]string) {
+// messageFor returns the message and head map to send over l.
+func (r request) messageFor(l *link) (message protocol.Message, head map[string]string) {
 	message = r.message
-	if r.ours != nil && l.qiao {
-		message = r.ours
+	if r.forQiao != nil && l.qiao {
+		message = r.forQiao
 	}
 	if !l.qiao || r.key == "" && r.wait == "" && !r.tables && !r.late {
 		return message, nil
@@ -87,16 +86,15 @@ func (r request) on(l *link) (message protocol.Message, head map[string]string) 
 	return message, head
 }
 
-// reply is the answer to a request. doubt: that may have been carried out by an earlier attempt already, or by the one
-// that had no answer.
+// reply is the response to a request. inDoubt: an earlier or unanswered attempt may have been executed.
 type reply struct {
 	rpc.Response
-	doubt bool
+	inDoubt bool
 }
 
-// ask sends r to a node that can take it, and again as situation.next says, until ctx or
-// timeout ends. Errors name the request op.
-func (c *Client) ask(ctx context.Context, timeout time.Duration, op string, r request) (answer reply, err error) {
+// call sends r to a suitable node, and retries as retryState.next decides until ctx or timeout ends. op names the
+// request in errors.
+func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r request) (answer reply, err error) {
 	ctx, span := tracing.Start(ctx, "qiao "+op, r.xid)
 	defer func() {
 		if begun, ok := answer.Message.(*protocol.GlobalBeginResult); ok {
@@ -104,14 +102,14 @@ func (c *Client) ask(ctx context.Context, timeout time.Duration, op string, r re
 		}
 		tracing.End(span, cmp.Or(err, refusalIn(answer.Response)))
 	}()
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errTooLong)
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errRequestTimeout)
 	defer cancel()
-	s := situation{kind: kindOf(r.message), key: r.key != ""}
+	s := retryState{kind: kindOf(r.message), key: r.key != ""}
 	all := attempts{pool: c.pool}
 	var last *link
 	var cause error
-	for v := askAgain; ; s.refusals++ {
-		l, err := c.pool.take(ctx, r.choose(last, v))
+	for v := retryAny; ; s.retries++ {
+		l, err := c.pool.pick(ctx, r.choose(last, v))
 		if err == nil && cause != nil {
 			err = ended(ctx) // nil if it has not
 		}
@@ -119,36 +117,36 @@ func (c *Client) ask(ctx context.Context, timeout time.Duration, op string, r re
 			if cause != nil {
 				err = fmt.Errorf("%w; before that: %w", err, cause)
 			}
-			return reply{doubt: s.doubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.doubt, Cause: err}
+			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: err}
 		}
-		h, earlier := all.ask(ctx, l, r), s.doubt
-		s.event, s.ours = eventOf(h.answer, h.err), h.from.qiao
-		s.doubt = s.doubt || s.event.leavesDoubt()
-		s.several = s.kind == begins && s.event != answered && c.pool.several()
+		h, earlier := all.send(ctx, l, r), s.inDoubt
+		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao
+		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
+		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
 		switch v = s.next(); v {
-		case giveAnswer:
+		case returnResponse:
 			return reply{h.answer, earlier}, nil
 		case reject:
-			return reply{h.answer, earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.why())
+			return reply{h.answer, earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.cause())
 		case giveUp:
-			return reply{h.answer, s.doubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.doubt, Cause: h.why()}
+			return reply{h.answer, s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: h.cause()}
 		}
 		if cause == nil || ctx.Err() == nil { // else what went wrong before tells more
-			cause = h.why()
+			cause = h.cause()
 		}
 		last = l
 		switch {
-		case s.event == leaving:
-			c.pool.leaves(h.from)
+		case s.outcome == leaving:
+			c.pool.markLeaving(h.from)
 		case !errors.Is(h.err, rpc.ErrClosed): // else taking a link is wait enough
-			sleep(ctx, max(delay(s.refusals)/2, busyFor(h.answer, s.refusals)))
+			sleep(ctx, max(delay(s.retries)/2, busyDelay(h.answer, s.retries)))
 		}
 	}
 }
 
-// busyFor is how long a node that has too much to do is left alone: longer after each refusal,
-// and random, so that clients do not come back in step.
-func busyFor(answer rpc.Response, refusals int) time.Duration {
+// busyDelay is the back-off for an overloaded node. It grows with each refusal, and has jitter so that clients do not
+// retry in step.
+func busyDelay(answer rpc.Response, refusals int) time.Duration {
 	millis, err := strconv.ParseUint(answer.Head[protocol.HeadBusy], 10, 16)
 	if err != nil || millis == 0 {
 		return 0
@@ -165,15 +163,15 @@ func refusalIn(answer rpc.Response) error {
 	return nil
 }
 
-// heard is what became of one attempt at a node.
-type heard struct {
+// attemptResult is the response or error of one attempt.
+type attemptResult struct {
 	from   *link
 	answer rpc.Response
 	err    error
 }
 
-// why is the reason for another attempt.
-func (h heard) why() error {
+// cause is the reason for another attempt.
+func (h attemptResult) cause() error {
 	if h.err != nil {
 		return fmt.Errorf("%s: %w", h.from.address, h.err)
 	}
@@ -181,66 +179,66 @@ func (h heard) why() error {
 	return fmt.Errorf("%s refused: %s (%s)", h.from.address, refusal.Message, refusal.Exception)
 }
 
-// attempts are those of one request. An answer that is late counts all the same: a node
-// that is slow must not fail what it would have answered.
+// attempts tracks the attempts of one request. Late responses still count, so that a slow node does not fail a
+// request that it would have answered.
 type attempts struct {
 	pool    *pool
-	silence time.Duration
-	late    chan heard
+	timeout time.Duration
+	late    chan attemptResult
 }
 
-// ask sends r to l and waits for an answer, which may be the one to an earlier attempt. If l recognises r when it comes
-// again, it waits for a while only, and while l gives no sign of life only until another node can be asked.
-func (a *attempts) ask(ctx context.Context, l *link, r request) heard {
-	if h, ok := a.earlier(); ok {
+// send sends r to l and waits for a response, possibly to an earlier attempt. If l deduplicates r, the wait has its
+// own time-out, and also ends when l is unresponsive and another node is available.
+func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
+	if h, ok := a.lateResult(); ok {
 		return h
 	}
-	message, head := r.on(l)
+	message, head := r.messageFor(l)
 	if !l.qiao {
 		answer, err := l.conn.Call(ctx, message, nil)
-		return heard{l, answer, err}
+		return attemptResult{l, answer, err}
 	}
-	begins := kindOf(message) == begins
+	begins := kindOf(message) == kindBegin
 	if begins {
-		if refusal, ok := l.crowd.refuses(time.Now()); ok {
-			return heard{from: l, answer: refusal}
+		if refusal, ok := l.throttle.rejects(time.Now()); ok {
+			return attemptResult{from: l, answer: refusal}
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return heard{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Err: err}}
+		return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Err: err}}
 	}
-	until, _ := ctx.Deadline() // Client.ask has set one
+	until, _ := ctx.Deadline() // Client.call has set one
 	if a.late == nil {
-		a.silence = max(time.Until(until)/silences, leastSilence)
-		a.late = make(chan heard, lateAnswers)
+		a.timeout = max(time.Until(until)/attemptsPerTimeout, minAttemptTimeout)
+		a.late = make(chan attemptResult, lateAnswers)
 	}
 	l.conn.Ask(message, head, time.Until(until), func(answer rpc.Response, err error) {
 		if begins && err == nil {
-			l.crowd.heard(answer, time.Now())
+			l.throttle.record(answer, time.Now())
 		}
 		select {
-		case a.late <- heard{l, answer, err}:
+		case a.late <- attemptResult{l, answer, err}:
 		default: // who answers must not wait, and others have answered
 		}
 	})
 	patience := ctx
 	if head != nil {
 		var cancel func()
-		patience, cancel = context.WithTimeoutCause(ctx, a.silence, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.silence))
+		patience, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout))
 		defer cancel()
 	}
-	h, err := a.await(patience, l, r.key != "" || kindOf(message) != registers)
+	h, err := a.await(patience, l, r.key != "" || kindOf(message) != kindRegister)
 	if err == nil {
 		return h
 	}
 	if over := ended(ctx); over != nil {
 		err = over
 	}
-	return heard{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Sent: true, Err: err}}
+	return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Sent: true, Err: err}}
 }
 
-// earlier returns an answer that has come since its node was given up.
-func (a *attempts) earlier() (h heard, ok bool) {
+// lateResult returns a response to an abandoned attempt, if one has arrived.
+func (a *attempts) lateResult() (h attemptResult, ok bool) {
 	for {
 		select {
 		case h = <-a.late:
@@ -248,17 +246,17 @@ func (a *attempts) earlier() (h heard, ok bool) {
 				return h, true
 			}
 		default:
-			return heard{}, false
+			return attemptResult{}, false
 		}
 	}
 }
 
-// errStill is why a request goes to another node while its own may still carry it out.
-var errStill = fmt.Errorf("%w: the node has not even answered a heartbeat for %v", rpc.ErrTimeout, answerIdle)
+// errUnresponsive is why a request fails over while its first node may still execute it.
+var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat for %v", rpc.ErrTimeout, answerIdle)
 
-// await waits for an answer of l, or of a node that was given up before, until patience ends. A movable request may go to another
-// node: then await gives up as soon as l is silent and there is another one.
-func (a *attempts) await(patience context.Context, l *link, movable bool) (heard, error) {
+// await waits for an answer of l, or of a node that was given up before, until patience ends. A movable request may
+// go to another node: then await gives up as soon as l is unresponsive and there is another one.
+func (a *attempts) await(patience context.Context, l *link, movable bool) (attemptResult, error) {
 	var silent, changed <-chan struct{}
 	if movable {
 		silent = l.conn.Silent()
@@ -270,15 +268,15 @@ func (a *attempts) await(patience context.Context, l *link, movable bool) (heard
 				return h, nil
 			}
 		case <-silent:
-			ok, news := a.pool.besides(l)
+			ok, news := a.pool.hasAlternative(l)
 			if ok {
-				return heard{}, errStill
+				return attemptResult{}, errUnresponsive
 			}
 			silent, changed = nil, news
 		case <-changed:
 			silent, changed = l.conn.Silent(), nil
 		case <-patience.Done():
-			return heard{}, context.Cause(patience)
+			return attemptResult{}, context.Cause(patience)
 		}
 	}
 }
@@ -287,7 +285,7 @@ func (a *attempts) await(patience context.Context, l *link, movable bool) (heard
 func expect[A protocol.Message](m protocol.Message, op string, refused error) (A, error) {
 	a, ok := m.(A)
 	if !ok {
-		return a, fmt.Errorf("%w: %w", refused, answeredOddly(m, op))
+		return a, fmt.Errorf("%w: %w", refused, unexpectedResponse(m, op))
 	}
 	return a, nil
 }

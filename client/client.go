@@ -17,21 +17,20 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Client is an application's connection to the coordinator. It reconnects by
-// itself, for as long as it is open; requests made meanwhile wait. It may be
-// used concurrently.
+// Client is an application's connection to the coordinator. It reconnects by itself, for as long as it is open;
+// requests made meanwhile wait. It is safe for concurrent use.
 type Client struct {
 	cfg       Config
 	log       *slog.Logger
 	resources *rm.Manager
 	pool      *pool
-	orders    *dispatcher
+	phaseTwo  *dispatcher
 	traces    tracing.Branches
 	tm        *tm.Manager
-	times     atomic.Pointer[times]
-	// compressors is the working memory of all connections, if messages are packed.
+	timeouts  atomic.Pointer[timeouts]
+	// compressors holds the compression buffers that all connections share.
 	compressors compress.Pool
-	// handle takes the orders of all connections.
+	// handle receives the phase-two requests of all connections.
 	handle  func(*rpc.Conn, rpc.Request)
 	stop    context.CancelFunc
 	stopped <-chan struct{} // closed by stop
@@ -62,29 +61,29 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 		stop:      stop,
 		stopped:   running.Done(),
 	}
-	c.orders = newDispatcher(c.resources, &c.traces, cfg)
-	c.orders.withdraw = func(conn *rpc.Conn, resource string) {
-		if c.pool.ours(conn) { // most of Java's do not know the message
+	c.phaseTwo = newDispatcher(c.resources, &c.traces, cfg)
+	c.phaseTwo.withdraw = func(conn *rpc.Conn, resource string) {
+		if c.pool.isQiao(conn) { // most of Java's do not know the message
 			_ = conn.Send(&protocol.UnregisterRM{Identity: c.identity(), ResourceIDs: resource}) // else the next order has it told again
 		}
 	}
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
-	c.setTimes(cfg)
+	c.setTimeouts(cfg)
 	phaseTwo := phasetwo.NewContext(running, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
-	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.orders.submit(phaseTwo, conn, r) }
-	c.spawn(func() { c.follow(running) })
+	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwo, conn, r) }
+	c.spawn(func() { c.watchNodes(running) })
 	c.spawn(func() { c.tm.Probe(running) })
 	if f := cfg.centre; f != nil {
-		f.changed = c.setTimes
+		f.changed = c.setTimeouts
 		c.spawn(func() { f.follower.Run(running) })
 	}
 	if cfg.DoNotWait {
 		return c, nil
 	}
-	waiting, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errTooLong)
+	waiting, cancel := context.WithTimeoutCause(ctx, cfg.TMTimeout, errRequestTimeout)
 	defer cancel()
-	if _, err := c.pool.take(waiting, choice{first: true}); err != nil {
-		c.shut()
+	if _, err := c.pool.pick(waiting, criteria{first: true}); err != nil {
+		c.disconnect()
 		if f := cfg.centre; f != nil && f.nodes != nil {
 			f.nodes.reopen()
 		}
@@ -93,10 +92,10 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// TM returns the transaction manager: what begins and decides transactions.
+// TM returns the transaction manager, which runs global transactions.
 func (c *Client) TM() *tm.Manager { return c.tm }
 
-// RM returns what resources and TCC actions register with.
+// RM returns the coordinator for resource managers. Pass it to datasource.Open or tcc.Register.
 func (c *Client) RM() rm.Coordinator { return branches{c} }
 
 // closeGrace is how long Close waits for the client's own goroutines after its context has ended.
@@ -106,14 +105,15 @@ const closeGrace = time.Second
 // refuses all requests, waits for the phase-two requests that run, and disconnects.
 //
 // When ctx ends first, Close rolls back the open transactions, cancels phase two, and returns the context's error
-// within two seconds. A resource that ignores its context may then still be at work. Close may be repeated.
+// within two seconds. A resource that ignores its context may then still be at work. Close may be called more than
+// once.
 func (c *Client) Close(ctx context.Context) error {
 	err := c.tm.Shutdown(ctx, ErrClosed)
 	c.pool.close()
-	if late := c.orders.drain(ctx); late != nil && err == nil {
+	if late := c.phaseTwo.drain(ctx); late != nil && err == nil {
 		err = fmt.Errorf("phase-two orders are still running: %w", late)
 	}
-	if late := c.shutWithin(ctx); err == nil {
+	if late := c.disconnectWithin(ctx); err == nil {
 		err = late
 	}
 	if err != nil {
@@ -122,12 +122,13 @@ func (c *Client) Close(ctx context.Context) error {
 	return nil
 }
 
-// shutWithin is shut with a bound: the goroutines call the application's resolver and dialer, which may hang.
-func (c *Client) shutWithin(ctx context.Context) error {
+// disconnectWithin is disconnect with a time limit: the goroutines call the application's resolver and dialer, which
+// may hang.
+func (c *Client) disconnectWithin(ctx context.Context) error {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.shut()
+		c.disconnect()
 	}()
 	select {
 	case <-done:
@@ -142,8 +143,8 @@ func (c *Client) shutWithin(ctx context.Context) error {
 	}
 }
 
-// shut ends the goroutines of the connections and waits for them.
-func (c *Client) shut() {
+// disconnect ends the goroutines of the connections and waits for them.
+func (c *Client) disconnect() {
 	c.pool.close()
 	c.mu.Lock()
 	c.closing = true
@@ -152,8 +153,8 @@ func (c *Client) shut() {
 	c.running.Wait()
 }
 
-// spawn runs fn on a goroutine that shut waits for. It returns false, and does
-// not, when the client is already closing.
+// spawn runs fn on a goroutine that disconnect waits for. It returns false, and does not, when the client is already
+// closing.
 func (c *Client) spawn(fn func()) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

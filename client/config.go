@@ -24,12 +24,12 @@ type Config struct {
 	// Resolver finds the coordinator's nodes: see client/naming and the packages
 	// below it. One that has to be closed is closed after the Client.
 	Resolver naming.Resolver
-	// ResolveEvery is the time between two questions to the Resolver; one that is a
-	// naming.Watcher is asked at once when something changes, too. Default 30 s.
+	// ResolveEvery is the interval at which the Resolver is polled. A naming.Watcher is also resolved at once after
+	// each change. Default 30 s.
 	ResolveEvery time.Duration
 
-	// ApplicationID names the application, alike in all its processes: a
-	// coordinator lets any of them finish the branches of another. Required.
+	// ApplicationID names the application, the same in all its processes: a coordinator lets any of them finish the
+	// branches of another. Required.
 	ApplicationID string
 	// Group is the transaction service group, which a coordinator may map to a
 	// cluster. Default "default_tx_group".
@@ -40,39 +40,34 @@ type Config struct {
 	// own, if the server wants one. ServerName is filled in from each node's address.
 	TLS *tls.Config
 
-	// Token tells the secret by which the server knows this application, if the server has a
-	// credentials-file: see TokenFile and TokenVariable. It is asked for each connection, so
-	// that a new secret needs no restart. Do not send one over a network without TLS. A
-	// certificate in TLS can take its place. It must not block: Open and Close wait for it.
+	// Token returns the secret that authenticates this application, if the server has a credentials-file: see
+	// TokenFile and TokenVariable. It is called for each connection, so that a new secret needs no restart. Do not
+	// send one over a network without TLS. A certificate in TLS can take its place. It must not block: Open and Close
+	// wait for it.
 	Token func() (string, error)
 
-	// Codec is how messages are written: "seata", the smallest and fastest,
-	// "protobuf" or "hessian", in any letter case. The coordinator answers in kind.
-	// A Java coordinator must have it among its seata.transport.serialization, and
-	// for protobuf the module seata-serializer-protobuf, whose format cannot carry
+	// Codec is the serialization of messages: "seata", the smallest and fastest, "protobuf" or "hessian", in any
+	// letter case. The coordinator answers in kind. A Java coordinator must have it among its
+	// seata.transport.serialization, and for protobuf the module seata-serializer-protobuf, whose format cannot carry
 	// lock keys that are not UTF-8 nor, at Java's end, XA branches. Default "seata".
 	Codec string
-	// Compressor packs the bodies of messages: "none", "gzip", "zip", "bzip2",
-	// "lz4", "deflater" or "zstd", in any letter case. The coordinator answers in
-	// kind. Most bodies are short, and packing one costs more than it saves.
-	// Default "none".
+	// Compressor compresses message bodies: "none", "gzip", "zip", "bzip2", "lz4", "deflater" or "zstd", in any
+	// letter case. The coordinator answers in kind. Most bodies are short, and compressing one costs more than it
+	// saves. Default "none".
 	Compressor string
 
-	// TMTimeout bounds requests about whole transactions (begin, commit,
-	// rollback, status), with the waiting for a connection and all repetitions.
-	// A shorter context wins. Default 30 s.
+	// TMTimeout bounds requests about whole transactions (begin, commit, rollback, status), including the wait for a
+	// connection and all retries. A shorter context wins. Default 30 s.
 	TMTimeout time.Duration
-	// RMTimeout does the same for requests about branches. The registration of a branch
-	// with a request key is asked for again while it is not answered, each third of this
-	// time, and when the coordinator's store does not confirm it. Default 15 s.
+	// RMTimeout does the same for requests about branches. A branch registration with a request key is retried after
+	// each third of this time without a response, and when the coordinator's store does not confirm it. Default 15 s.
 	RMTimeout time.Duration
 	// ConnectTimeout bounds one attempt to connect to and register with a node.
 	// Default 5 s.
 	ConnectTimeout time.Duration
 
-	// TM says what the transaction manager does beside beginning and deciding:
-	// hooks, the failure handler, protection, the degrade check. Its Logger is
-	// this one's where it has none. The zero value adds nothing.
+	// TM configures the transaction manager: hooks, the failure handler, flow control and the degrade check. Its
+	// Logger defaults to the client's. Optional.
 	TM tm.Config
 
 	// DoNotWait makes Open return before any node is connected. Requests then
@@ -82,19 +77,17 @@ type Config struct {
 	// FloatNumbers gives confirms, cancels and compensations a float64 for every number in an any of their argument, as
 	// encoding/json does. By default an integer is an int64, so that ids beyond 2^53 keep their digits.
 	FloatNumbers bool
-	// OrderConcurrency is how many phase-two orders run at once for each
-	// resource. Default 16.
+	// OrderConcurrency is how many phase-two requests run at once for each resource. Default 16.
 	OrderConcurrency int
-	// OrderTimeout bounds one phase-two order: the resource's context ends then.
-	// The coordinator repeats an order that failed. Default 60 s.
+	// OrderTimeout bounds one phase-two request: the resource's context ends then. The coordinator retries a request
+	// that failed. Default 60 s.
 	OrderTimeout time.Duration
 
-	// Logger hears of connections found and lost, and of failed orders, but sees
-	// no message body. Nil means slog.Default.
+	// Logger logs connection changes and failed phase-two requests, but no message bodies. Nil means slog.Default.
 	Logger *slog.Logger
 
 	codec, compressor byte // the ids of Codec and Compressor
-	centre            *followed
+	centre            *centreConfig
 	// dial connects to a node. Nil: over TCP, with TLS if that is set.
 	dial func(ctx context.Context, address string) (net.Conn, error)
 }

@@ -16,16 +16,16 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// FromCentre returns cfg with what it leaves open filled in from one of Seata's configuration centres, such as that
-// of zookeeper.Registry.Centre: the nodes of the cluster that serves the transaction service group, time-outs, codec
-// and compressor. What cfg sets stays. The Client follows the centre while it is open: docs/centres.md has the keys,
-// and says which changes take effect at once. The returned Config is for one Client.
+// FromCentre returns cfg with its unset fields filled in from one of Seata's configuration centres, such as that of
+// zookeeper.Registry.Centre: the nodes of the cluster that serves the transaction service group, time-outs, codec and
+// compressor. Fields that cfg sets take precedence. The Client follows the centre while it is open: docs/centres.md
+// has the keys, and says which changes take effect at once. The returned Config is for one Client.
 //
-// If cfg.Resolver is a registry (naming.Clustered), the nodes are looked up there, in the cluster to which the
-// centre maps the group. Otherwise the centre lists the nodes, too, unless cfg has them.
+// If cfg.Resolver is a registry (naming.Clustered), the nodes are looked up there, in the cluster to which the centre
+// maps the group. Otherwise the centre lists the nodes, too, unless cfg has them.
 //
-// What the centre had last is kept in the user's cache directory, for a start while it is away. The error says why
-// there is nothing, neither in the centre nor there.
+// The last settings are kept in the user's cache directory, for a start while it is unreachable. It is an error if
+// neither has settings.
 func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, error) {
 	if cfg.Group == "" {
 		cfg.Group = defaultGroup
@@ -33,20 +33,20 @@ func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, 
 	if cfg.Logger == nil {
 		cfg.Logger = slog.Default()
 	}
-	f := &followed{given: cfg, log: cfg.Logger}
+	f := &centreConfig{given: cfg, log: cfg.Logger}
 	registry, clustered := cfg.Resolver.(naming.Clustered)
 	source = centre.Asking(source, f.keys)
 	if clustered || cfg.Resolver == nil && len(cfg.Addresses) == 0 {
 		f.nodes = &groupNodes{source: source, group: cfg.Group, registry: registry, changed: make(chan struct{})}
 	}
 	f.follower = centre.Follower{
-		Source: source, Wanted: centre.ForClient, Take: f.take, Logger: cfg.Logger,
+		Source: source, Wanted: centre.ForClient, Take: f.apply, Logger: cfg.Logger,
 		Memory: centre.MemoryFile(source.String(), cfg.ApplicationID, cfg.Group),
 	}
 	if err := f.follower.Start(ctx); err != nil {
 		return cfg, fmt.Errorf("settings of the client: %w", withRemedy(err))
 	}
-	filled := f.now
+	filled := f.current
 	filled.centre = f
 	if f.nodes != nil {
 		filled.Resolver = f.nodes
@@ -54,14 +54,14 @@ func FromCentre(ctx context.Context, source centre.Source, cfg Config) (Config, 
 	return filled, nil
 }
 
-// followed is the configuration centre of a Client.
-type followed struct {
+// centreConfig holds the settings that a Client takes from a configuration centre.
+type centreConfig struct {
 	follower centre.Follower
 	given    Config // what the program has set
 	log      *slog.Logger
 	nodes    *groupNodes // nil where the program names them
 
-	now     Config       // with the settings in force, and those that wait for the next start
+	current Config       // with the settings in force, and those that wait for the next start
 	changed func(Config) // nil before Open
 }
 
@@ -71,8 +71,8 @@ type centreField struct {
 	text func(*Config) fieldText
 }
 
-// keys are those for which a centre is asked that does not list its own.
-func (f *followed) keys(known map[string]string) (keys []string) {
+// keys returns the keys to look up in a centre that cannot list its own.
+func (f *centreConfig) keys(known map[string]string) (keys []string) {
 	for _, field := range centreFields {
 		keys = append(keys, field.key)
 	}
@@ -120,8 +120,8 @@ func (n name) isSet() bool           { return *n.at != "" }
 func (n name) String() string        { return *n.at }
 func (n name) set(text string) error { *n.at = text; return nil }
 
-// take puts settings of the centre in force, all or none.
-func (f *followed) take(settings map[string]string) error {
+// apply applies the centre's settings, all or none.
+func (f *centreConfig) apply(settings map[string]string) error {
 	next := f.given
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(settings)) {
@@ -140,7 +140,7 @@ func (f *followed) take(settings map[string]string) error {
 		return err
 	}
 	if f.nodes != nil {
-		if err := f.nodes.take(settings, f.log); err != nil {
+		if err := f.nodes.apply(settings, f.log); err != nil {
 			return err
 		}
 	}
@@ -148,14 +148,14 @@ func (f *followed) take(settings map[string]string) error {
 		f.report(next)
 		f.changed(next)
 	}
-	f.now = next
+	f.current = next
 	return nil
 }
 
 // report logs what has changed.
-func (f *followed) report(next Config) {
+func (f *centreConfig) report(next Config) {
 	for _, field := range centreFields {
-		before, after := shown(field.text(&f.now)), shown(field.text(&next))
+		before, after := logValue(field.text(&f.current)), logValue(field.text(&next))
 		if before == after {
 			continue
 		}
@@ -167,19 +167,19 @@ func (f *followed) report(next Config) {
 	}
 }
 
-// shown is a field in the log.
-func shown(field fieldText) string {
+// logValue formats a field for the log.
+func logValue(field fieldText) string {
 	if !field.isSet() {
 		return "default"
 	}
 	return field.String()
 }
 
-// times are the time-outs that may change while a Client is open.
-type times struct{ tm, rm time.Duration }
+// timeouts are the time-outs that may change while a Client is open.
+type timeouts struct{ tm, rm time.Duration }
 
-// setTimes takes the time-outs of a Config, or the defaults.
-func (c *Client) setTimes(cfg Config) {
-	c.times.Store(&times{tm: cmp.Or(cfg.TMTimeout, defaultTMTimeout), rm: cmp.Or(cfg.RMTimeout, defaultRMTimeout)})
+// setTimeouts takes the time-outs of a Config, or the defaults.
+func (c *Client) setTimeouts(cfg Config) {
+	c.timeouts.Store(&timeouts{tm: cmp.Or(cfg.TMTimeout, defaultTMTimeout), rm: cmp.Or(cfg.RMTimeout, defaultRMTimeout)})
 	c.tm.SetTimeout(cfg.TM.Timeout)
 }

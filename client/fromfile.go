@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// ErrRegistry says that Seata's configuration file names a registry that is not a file.
+// ErrRegistry means that Seata's configuration file names a registry that is not a file.
 var ErrRegistry = errors.New("the nodes are in a registry")
 
 // FromFile returns the Config that a configuration file of Seata gives: the seatago.yml of seata-go, or

@@ -28,8 +28,8 @@ type groupNodes struct {
 	ended    bool            // the client is closed, and would not close another resolver
 }
 
-// take follows new settings. Those that leave the group without nodes make no sense, and change nothing.
-func (g *groupNodes) take(values map[string]string, log *slog.Logger) error {
+// apply applies new settings. It rejects those that leave the group without nodes.
+func (g *groupNodes) apply(values map[string]string, log *slog.Logger) error {
 	settings := file.Of("in the configuration centre", values)
 	cluster, err := settings.Cluster(g.group)
 	if err != nil {
@@ -54,7 +54,7 @@ func (g *groupNodes) take(values map[string]string, log *slog.Logger) error {
 	case g.cluster == "": // the first settings
 	case g.cluster != cluster:
 		log.Info("the configuration centre has mapped the transaction service group to another cluster", "group", g.group, "old", g.cluster, "new", cluster)
-		g.shut()
+		g.closeResolver()
 	case !slices.Equal(g.nodes, nodes):
 		log.Info("the configuration centre lists other nodes", "cluster", cluster, "old", g.nodes, "new", nodes)
 	}
@@ -64,7 +64,7 @@ func (g *groupNodes) take(values map[string]string, log *slog.Logger) error {
 	return nil
 }
 
-// open returns who knows the nodes of a cluster in the registry, and what gives it up.
+// open returns a resolver for a cluster of the registry, and a function that closes it.
 func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func() error, err error) {
 	resolver, err = g.registry.OfCluster(cluster)
 	if closer, ok := resolver.(io.Closer); ok && err == nil {
@@ -73,16 +73,16 @@ func (g *groupNodes) open(cluster string) (resolver naming.Resolver, shut func()
 	return resolver, func() error { return nil }, err
 }
 
-// shut gives the cluster's registry up. The caller holds mu.
-func (g *groupNodes) shut() {
+// closeResolver closes the cluster's resolver. The caller holds mu.
+func (g *groupNodes) closeResolver() {
 	if g.close != nil {
 		_ = g.close() // it is of no more use
 	}
 	g.resolver, g.close = nil, nil
 }
 
-// now returns who knows the nodes, and a channel that tells when that may be another.
-func (g *groupNodes) now() (naming.Resolver, <-chan struct{}, error) {
+// current returns the resolver, and a channel that signals when it may have been replaced.
+func (g *groupNodes) current() (naming.Resolver, <-chan struct{}, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.ended {
@@ -109,7 +109,7 @@ func (g *groupNodes) now() (naming.Resolver, <-chan struct{}, error) {
 
 // Resolve implements naming.Resolver.
 func (g *groupNodes) Resolve(ctx context.Context) ([]string, error) {
-	resolver, _, err := g.now()
+	resolver, _, err := g.current()
 	if err != nil {
 		return nil, err
 	}
@@ -119,7 +119,7 @@ func (g *groupNodes) Resolve(ctx context.Context) ([]string, error) {
 // Watch implements naming.Watcher. When it returns nobody needs the registry any more.
 func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	for ctx.Err() == nil {
-		resolver, other, _ := g.now()
+		resolver, other, _ := g.current()
 		watching, stop := context.WithCancel(ctx)
 		var watch sync.WaitGroup
 		if w, ok := resolver.(naming.Watcher); ok {
@@ -136,7 +136,7 @@ func (g *groupNodes) Watch(ctx context.Context, changed func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.ended = true
-	g.shut()
+	g.closeResolver()
 }
 
 // reopen makes g usable after an Open that has failed, which may be repeated.

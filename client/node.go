@@ -22,33 +22,31 @@ const (
 	// writeIdle is when a heartbeat is sent; a Seata server closes a connection
 	// on which it reads nothing for 15 s.
 	writeIdle = 2 * time.Second
-	// readIdle is when a node that answers not even heartbeats is given up: its machine
-	// may be gone without a word. Then there is time left to ask another one.
+	// readIdle is when a node that answers not even heartbeats is given up: its machine may have died without closing
+	// the connection. Then there is time left to ask another one.
 	readIdle = 8 * time.Second
 	// answerIdle is how long a node may answer neither a request nor a heartbeat before the request goes
 	// to another node. The connection stays until readIdle: the node may only be busy.
 	answerIdle = 2 * time.Second
 
 	firstDelay = 100 * time.Millisecond
-	lastDelay  = 5 * time.Second
-	// wantedAttempt is the number of the attempt whose pause is the longest while requests
-	// wait for a node.
-	wantedAttempt = 3
+	maxDelay   = 5 * time.Second
+	// maxUrgentAttempt caps the back-off while requests wait for a node.
+	maxUrgentAttempt = 3
 )
 
-// delay returns a random pause before attempt number n (from 0): each about
-// twice the one before, and random so that clients do not come back in step.
+// delay returns the back-off before attempt n (from 0), with jitter so that clients do not retry in step.
 func delay(n int) time.Duration {
-	d := backoff.Delay(n, firstDelay, lastDelay)
+	d := backoff.Delay(n, firstDelay, maxDelay)
 	return d/2 + rand.N(d)
 }
 
-// rest waits before attempt number n to connect a node, and not as long when requests wait
-// for one: with hundreds of clients even those must leave a node the time to start.
-func (c *Client) rest(ctx context.Context, n int) bool {
+// awaitReconnect backs off before connection attempt n. The wait is shorter while requests need a node, but not zero:
+// hundreds of clients must leave a node the time to start.
+func (c *Client) awaitReconnect(ctx context.Context, n int) bool {
 	whole := delay(n)
-	least := min(whole, delay(wantedAttempt))
-	return sleep(ctx, least) && sleepUnless(ctx, whole-least, c.pool.wish())
+	least := min(whole, delay(maxUrgentAttempt))
+	return sleep(ctx, least) && sleepUnless(ctx, whole-least, c.pool.demanded())
 }
 
 // sleep waits for d, or returns false when ctx ends first.
@@ -68,9 +66,9 @@ func sleepUnless(ctx context.Context, d time.Duration, woken <-chan struct{}) bo
 	}
 }
 
-// follow keeps a connection to every node that the Resolver names, until ctx
+// watchNodes keeps a connection to every node that the Resolver names, until ctx
 // ends and all of them are closed.
-func (c *Client) follow(ctx context.Context) {
+func (c *Client) watchNodes(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	changed := make(chan struct{}, 1)
@@ -101,7 +99,7 @@ func (c *Client) follow(ctx context.Context) {
 			c.pool.failed("", nil)
 		}
 		if err == nil || c.pool.knowsNone() {
-			c.keepTo(ctx, &running, addresses)
+			c.updateNodes(ctx, &running, addresses)
 		}
 		if !sleepUnless(ctx, pause, changed) {
 			return
@@ -109,7 +107,7 @@ func (c *Client) follow(ctx context.Context) {
 	}
 }
 
-// resolve asks the Resolver. Addresses with an error are old.
+// resolve calls the Resolver. Addresses that come with an error are stale.
 func (c *Client) resolve(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ConnectTimeout)
 	defer cancel()
@@ -140,11 +138,10 @@ func withRemedy(err error) error {
 	return err
 }
 
-// keepTo starts to look after the nodes that are new in addresses. One that is no
-// longer there may be draining, or have lost only the registry: it gets no new
-// transactions, but goes on with its own until it closes the connection.
-func (c *Client) keepTo(ctx context.Context, running *sync.WaitGroup, addresses []string) {
-	fresh, gone := c.pool.list(addresses)
+// updateNodes connects to the nodes that are new in addresses. A node that is no longer listed may be draining, or
+// have lost only the registry: it gets no new transactions, but serves its own until it closes the connection.
+func (c *Client) updateNodes(ctx context.Context, running *sync.WaitGroup, addresses []string) {
+	fresh, gone := c.pool.setListed(addresses)
 	for _, address := range gone {
 		c.log.Info("coordinator node is gone from the list: no new transactions go there", "address", address)
 	}
@@ -153,14 +150,14 @@ func (c *Client) keepTo(ctx context.Context, running *sync.WaitGroup, addresses 
 	}
 }
 
-// keepConnected has one session after the other with a node, while that is worth it.
+// keepConnected reconnects to a node for as long as pool.shouldConnect holds.
 func (c *Client) keepConnected(ctx context.Context, address string) {
-	for failures := 0; c.pool.worthConnecting(address); failures++ {
+	for failures := 0; c.pool.shouldConnect(address); failures++ {
 		used, err := c.session(ctx, address)
 		if ctx.Err() != nil {
 			return
 		}
-		if !c.pool.worthConnecting(address) {
+		if !c.pool.shouldConnect(address) {
 			if used {
 				c.log.Info("coordinator node has closed its connection after it left the list", "address", address)
 			}
@@ -172,14 +169,14 @@ func (c *Client) keepConnected(ctx context.Context, address string) {
 		} else if c.pool.failed(address, err) {
 			c.log.Warn("coordinator not reached; trying again", "address", address, "error", err)
 		}
-		if !c.rest(ctx, failures) {
+		if !c.awaitReconnect(ctx, failures) {
 			return
 		}
 	}
 }
 
-// session connects to a node, registers, and lets the connection be used until
-// it breaks or ctx ends. used tells whether it came that far.
+// session connects to a node, registers, and lets the connection be used until it breaks or ctx ends. used reports
+// whether it came that far.
 func (c *Client) session(ctx context.Context, address string) (used bool, err error) {
 	nc, err := c.dial(ctx, address)
 	if err != nil {
@@ -197,7 +194,7 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 	defer conn.Wait()
 	defer func() { conn.Close(err) }()
 	l := &link{conn: conn, address: address, resolved: conn.RemoteAddr().String()}
-	if err := c.introduce(ctx, l); err != nil {
+	if err := c.handshake(ctx, l); err != nil {
 		if ended := conn.Err(); ended != nil {
 			err = ended // without whether the registration was sent, which changes from attempt to attempt
 		}
@@ -233,9 +230,9 @@ func flush(conn *rpc.Conn) {
 	_ = conn.Flush(ctx) // what is lost here, the coordinator asks for again
 }
 
-// introduce registers the application and all its resources with the node, and
+// handshake registers the application and all its resources with the node, and
 // puts the link into use.
-func (c *Client) introduce(ctx context.Context, l *link) error {
+func (c *Client) handshake(ctx context.Context, l *link) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ConnectTimeout)
 	defer cancel()
 	head := extensionHead()
@@ -253,16 +250,16 @@ func (c *Client) introduce(ctx context.Context, l *link) error {
 	tmResult, ok := answer.Message.(*protocol.RegisterTMResult)
 	switch {
 	case !ok:
-		return answeredOddly(answer.Message, "the registration of a transaction manager")
+		return unexpectedResponse(answer.Message, "the registration of a transaction manager")
 	case !tmResult.Identified:
 		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, reason(cmp.Or(tmResult.Message, answer.Head[protocol.HeadReason])))
 	}
 	l.qiao = answer.Head[protocol.HeadLevel] != ""
 	for {
-		// The generation is read before the resources, so that one added between
-		// the two is at worst told twice.
+		// The generation is read before the resources, so that one added between the two is at worst registered
+		// twice.
 		l.resources = c.pool.generationNow()
-		if err := c.tellResources(ctx, l, c.resources.IDs()); err != nil {
+		if err := c.registerResources(ctx, l, c.resources.IDs()); err != nil {
 			return err
 		}
 		if c.pool.add(l) {
@@ -274,9 +271,9 @@ func (c *Client) introduce(ctx context.Context, l *link) error {
 // maxDatabases keeps the head map of a registration within a frame.
 const maxDatabases = 16 << 10
 
-// tellResources registers resources with the node. An empty list announces the
+// registerResources registers resources with the node. An empty list announces the
 // resource manager.
-func (c *Client) tellResources(ctx context.Context, l *link, ids []string) error {
+func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
 	head := extensionHead()
 	if databases := strings.Join(c.resources.DatabaseIDs(ids), ","); l.qiao && strings.Trim(databases, ",") != "" && len(databases) < maxDatabases {
 		head[protocol.HeadDatabases] = databases
@@ -290,7 +287,7 @@ func (c *Client) tellResources(ctx context.Context, l *link, ids []string) error
 	result, ok := answer.Message.(*protocol.RegisterRMResult)
 	switch {
 	case !ok:
-		return answeredOddly(answer.Message, "the registration of resources")
+		return unexpectedResponse(answer.Message, "the registration of resources")
 	case !result.Identified:
 		return fmt.Errorf("it refused the resources %q: %s", protocol.HideCredentials(strings.Join(ids, ",")), reason(result.Message))
 	}
@@ -316,6 +313,6 @@ func extensionHead() map[string]string {
 	return map[string]string{protocol.HeadLevel: protocol.Level}
 }
 
-func answeredOddly(m protocol.Message, to string) error {
+func unexpectedResponse(m protocol.Message, to string) error {
 	return fmt.Errorf("the coordinator answered %T to %s", m, to)
 }

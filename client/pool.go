@@ -13,8 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
-// ErrClosed: the Client is closed. Requests fail with an error that wraps it
-// and is an Unavailable.
+// ErrClosed means that the Client is closed. Requests fail with an error that wraps it and is an Unavailable.
 var ErrClosed = errors.New("the client is closed")
 
 var (
@@ -30,14 +29,13 @@ type link struct {
 	// address is as the Resolver gave it, resolved is the peer's host:port as a
 	// number. XIDs have one or the other.
 	address, resolved string
-	// qiao: the node is one of ours, and understands our keys of the head map.
+	// qiao: the node is Qiao's, and understands its extensions in the head map.
 	qiao bool
-	// resources is the generation of resources that the node is known to know.
-	// Guarded by the pool's mutex.
+	// resources is the generation of resources that the node has confirmed. Guarded by the pool's mutex.
 	resources int
 	// leaving: the node begins no transactions any more. Guarded by the pool's mutex.
-	leaving bool
-	crowd   crowd
+	leaving  bool
+	throttle throttle
 }
 
 func (l *link) alive() bool {
@@ -49,9 +47,9 @@ func (l *link) alive() bool {
 	}
 }
 
-// silent tells whether the node owes an answer and gives no sign of life. Of Java's that is not asked: none of theirs
-// recognises a request that another one has, too.
-func (l *link) silent() bool {
+// unresponsive reports whether the node owes a response and shows no sign of life. It is false for Java's nodes,
+// which cannot deduplicate a request that fails over.
+func (l *link) unresponsive() bool {
 	select {
 	case <-l.conn.Silent():
 		return l.qiao
@@ -60,7 +58,7 @@ func (l *link) silent() bool {
 	}
 }
 
-// pool knows the links there are and lets callers wait for one.
+// pool holds the links and lets callers wait for one.
 type pool struct {
 	mu    sync.Mutex
 	links []*link
@@ -69,40 +67,39 @@ type pool struct {
 	// changed is closed and replaced when a waiter should look again.
 	changed chan struct{}
 	closed  bool
-	// waiting is how many callers wait for a link. While there are any, wanted is closed.
+	// waiting is how many callers wait for a link. While there are any, demand is closed.
 	waiting int
-	wanted  chan struct{}
-	// listed are the addresses that the Resolver named last, followed those that a
-	// goroutine looks after.
-	listed, followed map[string]bool
-	// trouble is why each address that is not connected is not, for messages.
-	trouble map[string]error
+	demand  chan struct{}
+	// listed are the addresses that the Resolver returned last; managed are those that a goroutine keeps connected.
+	listed, managed map[string]bool
+	// lastErrors says why each unconnected address is so, for error messages.
+	lastErrors map[string]error
 }
 
 func newPool() *pool {
 	return &pool{
-		changed: make(chan struct{}), wanted: make(chan struct{}), trouble: make(map[string]error),
-		listed: make(map[string]bool), followed: make(map[string]bool),
+		changed: make(chan struct{}), demand: make(chan struct{}), lastErrors: make(map[string]error),
+		listed: make(map[string]bool), managed: make(map[string]bool),
 	}
 }
 
-// announce wakes all waiters. The mutex must be held.
-func (p *pool) announce() {
+// broadcast wakes all waiters. The mutex must be held.
+func (p *pool) broadcast() {
 	close(p.changed)
 	p.changed = make(chan struct{})
 }
 
-// list notes the addresses of the nodes that there are now. It returns those that
-// nobody looks after yet, as the caller now must, and those that have left.
-func (p *pool) list(addresses []string) (fresh, gone []string) {
+// setListed records the current addresses. It returns the unmanaged ones, which the caller must now connect, and
+// those that have left.
+func (p *pool) setListed(addresses []string) (fresh, gone []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.listed
 	p.listed = make(map[string]bool, len(addresses))
 	for _, address := range addresses {
 		p.listed[address] = true
-		if !p.followed[address] {
-			p.followed[address] = true
+		if !p.managed[address] {
+			p.managed[address] = true
 			fresh = append(fresh, address)
 		}
 	}
@@ -114,28 +111,28 @@ func (p *pool) list(addresses []string) (fresh, gone []string) {
 	return fresh, gone
 }
 
-// worthConnecting tells whether address is listed, or no node that is can be
-// reached: the list may be an old one. Otherwise nobody looks after it any more.
-func (p *pool) worthConnecting(address string) bool {
+// shouldConnect reports whether address is listed, or no listed node is reachable: the list may be stale. Otherwise
+// the address stops being managed.
+func (p *pool) shouldConnect(address string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.listed[address] || !slices.ContainsFunc(p.links, func(l *link) bool { return p.listed[l.address] }) {
 		return true
 	}
-	delete(p.followed, address)
-	delete(p.trouble, address)
+	delete(p.managed, address)
+	delete(p.lastErrors, address)
 	return false
 }
 
-// knowsNone tells whether no node has ever been listed.
+// knowsNone reports whether no node has ever been listed.
 func (p *pool) knowsNone() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.listed) == 0
 }
 
-// add puts l into use. It returns false when resources were registered that
-// the node does not know yet: tell it and add again.
+// add puts l into use. It returns false when resources were registered that the node does not know yet: register them
+// and add again.
 func (p *pool) add(l *link) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -143,13 +140,13 @@ func (p *pool) add(l *link) bool {
 		return false
 	}
 	p.links = append(p.links, l)
-	delete(p.trouble, l.address)
-	p.announce()
+	delete(p.lastErrors, l.address)
+	p.broadcast()
 	return true
 }
 
-// ours tells whether a connection is to a node of ours.
-func (p *pool) ours(conn *rpc.Conn) bool {
+// isQiao reports whether a connection leads to one of Qiao's nodes.
+func (p *pool) isQiao(conn *rpc.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.qiao })
@@ -160,22 +157,22 @@ func (p *pool) remove(l *link, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.links = slices.DeleteFunc(p.links, func(other *link) bool { return other == l })
-	p.trouble[l.address] = err
+	p.lastErrors[l.address] = err
 }
 
-// failed notes why address could not be connected; nil forgets the address.
-// It returns whether this is news.
+// failed notes why address could not be connected; nil forgets the address. It reports whether the reason has
+// changed.
 func (p *pool) failed(address string, err error) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		delete(p.trouble, address)
+		delete(p.lastErrors, address)
 		return true
 	}
-	old, known := p.trouble[address]
-	p.trouble[address] = err
+	old, known := p.lastErrors[address]
+	p.lastErrors[address] = err
 	if isRefusal(err) {
-		p.announce()
+		p.broadcast()
 	}
 	return !known || old == nil || old.Error() != err.Error()
 }
@@ -184,7 +181,7 @@ func (p *pool) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.closed = true
-	p.announce()
+	p.broadcast()
 }
 
 // generationNow returns the generation of resources so far.
@@ -203,82 +200,79 @@ func (p *pool) nextGeneration() (int, []*link) {
 	return p.generation, slices.Clone(p.links)
 }
 
-// learned notes that the node of l knows a resource of that generation. Nodes
-// are told in any order, so this says nothing about earlier ones.
-func (p *pool) learned(l *link, generation int) {
+// markRegistered records that l's node has the resource of that generation. Registrations complete in any order, so
+// this says nothing about earlier ones.
+func (p *pool) markRegistered(l *link, generation int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.resources = max(l.resources, generation)
-	p.announce()
+	p.broadcast()
 }
 
-// choice says which link a request may take.
-type choice struct {
+// criteria select the link for a request.
+type criteria struct {
 	// address is that of the node to use if it is connected, or "".
 	address string
-	// not is a link to use only if there is no other.
-	not *link
+	// avoid is a link to use only if there is no other.
+	avoid *link
 	// first: the caller waits for the first node of all, and need not when all refuse the client.
 	first bool
-	// fits, when set, must hold; better is what to prefer to all else. Both are called
-	// with the pool's mutex held.
-	fits, better func(l *link) bool
+	// fits, when set, must hold; prefer outranks all other preferences. Both are called with the pool's mutex held.
+	fits, prefer func(l *link) bool
 }
 
-// take waits until a link fits and returns one: of the chosen address if
-// possible, else of any node that is listed, else of one that has left the list
-// and still serves. (Going round would fall into step with callers that begin and
+// pick waits until a link fits and returns one: of the chosen address if possible, else of any node that is listed,
+// else of one that has left the list and still serves. (Round robin would fall into step with callers that begin and
 // commit in turn, and send every begin to one node.)
-func (p *pool) take(ctx context.Context, c choice) (*link, error) {
-	l, changed, err := p.look(c)
+func (p *pool) pick(ctx context.Context, c criteria) (*link, error) {
+	l, changed, err := p.tryPick(c)
 	if l != nil || err != nil {
 		return l, err
 	}
-	p.wait(1)
-	defer p.wait(-1)
+	p.addWaiter(1)
+	defer p.addWaiter(-1)
 	for {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, fmt.Errorf("%w; %w", ended(ctx), p.whyUnconnected())
+			return nil, fmt.Errorf("%w; %w", ended(ctx), p.connectErrors())
 		}
-		if l, changed, err = p.look(c); l != nil || err != nil {
+		if l, changed, err = p.tryPick(c); l != nil || err != nil {
 			return l, err
 		}
 	}
 }
 
-// wait counts a caller who begins or ends to wait.
-func (p *pool) wait(more int) {
+// addWaiter counts a caller that starts or stops waiting.
+func (p *pool) addWaiter(more int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before := p.waiting
 	p.waiting += more
 	switch {
 	case before == 0:
-		close(p.wanted)
+		close(p.demand)
 	case p.waiting == 0:
-		p.wanted = make(chan struct{})
+		p.demand = make(chan struct{})
 	}
 }
 
-// wish returns a channel that is closed as soon as, and as long as, somebody waits for a link.
-func (p *pool) wish() <-chan struct{} {
+// demanded returns a channel that is closed while a caller waits for a link.
+func (p *pool) demanded() <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.wanted
+	return p.demand
 }
 
-// leaves notes that the node of l begins no transactions any more.
-func (p *pool) leaves(l *link) {
+// markLeaving notes that the node of l begins no transactions any more.
+func (p *pool) markLeaving(l *link) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	l.leaving = true
 }
 
-// look is take without waiting: without a link or error, a look after changed
-// is closed may find one.
-func (p *pool) look(c choice) (found *link, changed <-chan struct{}, err error) {
+// tryPick is pick without waiting. If it returns neither link nor error, try again when changed is closed.
+func (p *pool) tryPick(c criteria) (found *link, changed <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.closed {
@@ -296,36 +290,36 @@ func (p *pool) look(c choice) (found *link, changed <-chan struct{}, err error) 
 		}
 	}
 	if found == nil && c.first && p.allRefuse() {
-		return nil, nil, p.why()
+		return nil, nil, p.connectErrorsLocked()
 	}
 	return found, p.changed, nil
 }
 
-// allRefuse tells whether every listed node refuses the client. The mutex must be held.
+// allRefuse reports whether every listed node refuses the client. The mutex must be held.
 func (p *pool) allRefuse() bool {
 	for address := range p.listed {
-		if !isRefusal(p.trouble[address]) {
+		if !isRefusal(p.lastErrors[address]) {
 			return false
 		}
 	}
 	return len(p.listed) > 0
 }
 
-// isRefusal tells whether a node does not admit the client, or the client has no token or does not
-// trust the node: only a change of their settings or certificates ends that.
+// isRefusal reports whether a node does not admit the client, or the client has no token or does not trust the node:
+// only a change of their settings or certificates ends that.
 func isRefusal(err error) bool {
 	var insecure *certs.Error
 	return errors.Is(err, errRefused) || errors.Is(err, errToken) || errors.As(err, &insecure)
 }
 
-// rank is how well a usable link suits a choice. The mutex must be held.
-func (p *pool) rank(l *link, c choice) int {
-	if c.better != nil && c.better(l) {
-		c.better = nil
+// rank is how well a usable link meets the criteria. The mutex must be held.
+func (p *pool) rank(l *link, c criteria) int {
+	if c.prefer != nil && c.prefer(l) {
+		c.prefer = nil
 		return 4 + p.rank(l, c)
 	}
 	switch {
-	case l == c.not, l.silent():
+	case l == c.avoid, l.unresponsive():
 		return 0
 	case c.address != "" && (c.address == l.address || c.address == l.resolved):
 		return 3
@@ -335,13 +329,14 @@ func (p *pool) rank(l *link, c choice) int {
 	return 1
 }
 
-// besides tells whether another node can take a request that l has and does not answer; changed is closed when to look again.
-func (p *pool) besides(l *link) (ok bool, changed <-chan struct{}) {
-	other, changed, _ := p.look(choice{fits: func(o *link) bool { return o != l && o.qiao && !o.leaving && !o.silent() }})
+// hasAlternative reports whether a request can fail over from l to another node. changed is closed when to check
+// again.
+func (p *pool) hasAlternative(l *link) (ok bool, changed <-chan struct{}) {
+	other, changed, _ := p.tryPick(criteria{fits: func(o *link) bool { return o != l && o.qiao && !o.leaving && !o.unresponsive() }})
 	return other != nil, changed
 }
 
-// several tells whether more than one node is connected.
+// several reports whether more than one node is connected.
 func (p *pool) several() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -360,15 +355,15 @@ func ended(ctx context.Context) error {
 	return fmt.Errorf("the caller's context has ended: %w", err) // the coordinators may be well
 }
 
-// whyUnconnected tells what is wrong with each node that is not connected.
-func (p *pool) whyUnconnected() error {
+// connectErrors describes why each unconnected node is so.
+func (p *pool) connectErrors() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.why()
+	return p.connectErrorsLocked()
 }
 
-// why is whyUnconnected with the mutex held.
-func (p *pool) why() error {
+// connectErrorsLocked is connectErrors with the mutex held.
+func (p *pool) connectErrorsLocked() error {
 	why := errUnconnected
 	if len(p.links) > 0 {
 		why = errUnfit
@@ -378,8 +373,8 @@ func (p *pool) why() error {
 			why = fmt.Errorf("%w; %s is shutting down", why, l.address)
 		}
 	}
-	for _, address := range slices.Sorted(maps.Keys(p.trouble)) {
-		why = fmt.Errorf("%w; %w", why, p.trouble[address])
+	for _, address := range slices.Sorted(maps.Keys(p.lastErrors)) {
+		why = fmt.Errorf("%w; %w", why, p.lastErrors[address])
 	}
 	return why
 }

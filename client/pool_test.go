@@ -17,26 +17,26 @@ func TestWhoWaitsForANodeHasItConnected(t *testing.T) {
 		c := &Client{pool: newPool()}
 		rest := func() time.Duration {
 			began := time.Now()
-			require.True(t, c.rest(t.Context(), manyFailures))
+			require.True(t, c.awaitReconnect(t.Context(), manyFailures))
 			return time.Since(began)
 		}
-		require.GreaterOrEqual(t, rest(), lastDelay/2)
+		require.GreaterOrEqual(t, rest(), maxDelay/2)
 
 		ctx, giveUp := context.WithCancel(t.Context())
 		waits := func() {
-			_, err := c.pool.take(ctx, choice{})
+			_, err := c.pool.pick(ctx, criteria{})
 			require.ErrorIs(t, err, context.Canceled)
 		}
 		time.AfterFunc(firstDelay, waits)
 		pause := rest()
-		require.Less(t, pause, lastDelay/2)
+		require.Less(t, pause, maxDelay/2)
 		require.GreaterOrEqual(t, pause, 4*firstDelay)
 		pause = rest()
-		require.Less(t, pause, lastDelay/2, "the request still waits")
+		require.Less(t, pause, maxDelay/2, "the request still waits")
 		require.GreaterOrEqual(t, pause, 4*firstDelay)
 
 		giveUp()
 		synctest.Wait()
-		require.GreaterOrEqual(t, rest(), lastDelay/2)
+		require.GreaterOrEqual(t, rest(), maxDelay/2)
 	})
 }

@@ -9,14 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Sagas is what an engine of sagas asks of the coordinator: the requests of a
-// resource manager, and two of a transaction manager. It is a saga.Coordinator.
+// Sagas implements saga.Coordinator: the requests of a resource manager, and two of a transaction manager.
 type Sagas struct {
 	rm.Coordinator
 	transactions transactions
 }
 
-// Saga returns what a saga.Engine registers and reports with.
+// Saga returns the coordinator for a saga.Engine.
 func (c *Client) Saga() Sagas { return Sagas{c.RM(), transactions{c}} }
 
 // Identity returns the application and the group under which the coordinator finds
@@ -26,16 +25,15 @@ func (s Sagas) Identity() (application, group string) {
 	return cfg.ApplicationID, cfg.Group
 }
 
-// Begin starts the global transaction of a saga and returns its XID. It may be
-// repeated: what nobody knows of ends by its time-out.
+// Begin starts the global transaction of a saga and returns its XID. It is safe to retry: an orphaned transaction
+// times out.
 func (s Sagas) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	return s.transactions.Begin(ctx, name, timeout)
 }
 
-// Report tells the coordinator how a saga stands, which its application drives,
-// and returns the status that this led to. Idempotent.
+// Report sends a saga's status to the coordinator and returns the resulting status. It is idempotent.
 func (s Sagas) Report(ctx context.Context, x string, status protocol.GlobalStatus) (protocol.GlobalStatus, error) {
-	answer, err := s.transactions.ask(ctx, "report", request{
+	answer, err := s.transactions.call(ctx, "report", request{
 		message: &protocol.GlobalReport{Global: protocol.Global{XID: x}, Status: status}, xid: x,
 	})
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// TokenFile is for Config.Token: the secret is the text of a file.
+// TokenFile returns a Config.Token that reads the secret from a file.
 func TokenFile(path string) func() (string, error) {
 	return func() (string, error) {
 		text, err := os.ReadFile(path)
@@ -21,7 +21,7 @@ func TokenFile(path string) func() (string, error) {
 	}
 }
 
-// TokenVariable is for Config.Token: the secret is the value of an environment variable.
+// TokenVariable returns a Config.Token that reads the secret from an environment variable.
 func TokenVariable(name string) func() (string, error) {
 	return func() (string, error) {
 		token := strings.TrimSpace(os.Getenv(name))

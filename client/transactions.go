@@ -20,9 +20,9 @@ type transactions struct{ c *Client }
 // store in a database fails to begin one without (a NullPointerException in 1.8.0).
 const unnamed = "default"
 
-// Begin may be repeated: a transaction that nobody knows of ends by its time-out.
+// Begin is safe to retry: an orphaned transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
-	answer, err := t.ask(ctx, "begin", request{
+	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
 	})
 	if err != nil {
@@ -38,9 +38,9 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	return result.XID, nil
 }
 
-// Commit asks for as long as there is time, since the transaction has done all its work.
+// Commit retries until the deadline, since the transaction has done all its work.
 func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	most := t.c.times.Load().tm
+	most := t.c.timeouts.Load().tm
 	answer, status, err := t.decide(ctx, "commit", request{message: &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, xid: x}, most)
 	if err != nil || status != protocol.StatusUnKnown {
 		return status, err
@@ -50,12 +50,12 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 		return protocol.StatusUnKnown, err
 	}
 	status = trueStatus(answer.Head, result.Status)
-	if result.Status == protocol.StatusTimeoutRollbacking && !ours(answer.Head) {
+	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao(answer.Head) {
 		if status, err = t.afterTimeout(ctx, x); err != nil {
 			return status, err
 		}
 	}
-	if status == protocol.StatusFinished && (answer.doubt || answer.Head[protocol.HeadNever] == "") {
+	if status == protocol.StatusFinished && (answer.inDoubt || answer.Head[protocol.HeadNever] == "") {
 		return status, fmt.Errorf("commit: %w: it may have been committed, and forgotten since", tm.ErrNotFound)
 	}
 	return status, nil
@@ -86,7 +86,7 @@ func (t transactions) Rollback(ctx context.Context, x string) (protocol.GlobalSt
 
 // RollbackTelling implements tm.ConflictTeller.
 func (t transactions) RollbackTelling(ctx context.Context, x string) (status protocol.GlobalStatus, conflict, err error) {
-	most := max(t.c.times.Load().tm/silences, leastSilence)
+	most := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
 	answer, status, err := t.decide(ctx, "rollback", request{message: &protocol.GlobalRollback{Global: protocol.Global{XID: x}}, xid: x, late: tm.TookTooLong(ctx)}, most)
 	if err != nil || status != protocol.StatusUnKnown {
 		return status, nil, err
@@ -101,17 +101,18 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 	return trueStatus(answer.Head, result.Status), conflict, nil
 }
 
-// decide asks for a commit or a rollback, and again as long as the coordinator has not heard it. The answer comes when the branches
-// have answered, which may take longer than most or the caller's time: then the transaction's status tells as much, and there is no answer.
+// decide requests a commit or a rollback, and retries until the coordinator has received it. The response waits for
+// the branches, which may take longer than most or the caller's deadline. Then decide queries the transaction's
+// status instead, and returns no response.
 func (t transactions) decide(ctx context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.c.times.Load().tm, errTooLong)
+	ctx, cancel := context.WithTimeoutCause(ctx, t.c.timeouts.Load().tm, errRequestTimeout)
 	defer cancel()
 	for doubt := false; ; {
 		left := timeLeft(ctx)
 		patience, began := min(left-left/statusTime, most), time.Now()
-		answer, err := t.askFor(ctx, patience, op, r)
+		answer, err := t.callWithin(ctx, patience, op, r)
 		silent := time.Since(began) >= patience
-		answer.doubt = answer.doubt || doubt
+		answer.inDoubt = answer.inDoubt || doubt
 		var lost *protocol.Unavailable
 		if !errors.As(err, &lost) {
 			return answer, protocol.StatusUnKnown, err
@@ -123,15 +124,15 @@ func (t transactions) decide(ctx context.Context, op string, r request, most tim
 		}
 		// Java's coordinator forgets a transaction when it has ended. What nobody has committed is rolled back then.
 		switch status, failed := t.Status(ctx, r.xid); {
-		case failed == nil && (isDecided(status) || status == protocol.StatusFinished && kindOf(r.message) == rollsBack):
+		case failed == nil && (isDecided(status) || status == protocol.StatusFinished && kindOf(r.message) == kindRollback):
 			return answer, status, nil
-		case !silent || timeLeft(ctx) < leastSilence, failed == nil && status != protocol.StatusBegin:
+		case !silent || timeLeft(ctx) < minAttemptTimeout, failed == nil && status != protocol.StatusBegin:
 			return answer, protocol.StatusUnKnown, err
 		}
 	}
 }
 
-// statusTime is the part of the time for a decision that is kept for a question about it.
+// statusTime is the part of a decision's time-out that is reserved for a status query.
 const statusTime = 5
 
 // timeLeft is how long a context with a deadline goes on.
@@ -140,13 +141,13 @@ func timeLeft(ctx context.Context) time.Duration {
 	return time.Until(end)
 }
 
-// isDecided tells whether a status says what was decided.
+// isDecided reports whether a status says what was decided.
 func isDecided(s protocol.GlobalStatus) bool {
 	return s != protocol.StatusUnKnown && s != protocol.StatusBegin && s != protocol.StatusFinished
 }
 
 func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	answer, err := t.ask(ctx, "status", request{message: &protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}, xid: x})
+	answer, err := t.call(ctx, "status", request{message: &protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}, xid: x})
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
@@ -157,8 +158,8 @@ func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStat
 	return result.Status, nil
 }
 
-// ours tells whether our own coordinator gave an answer to a decision.
-func ours(head map[string]string) bool { return head[protocol.HeadStatus] != "" }
+// fromQiao reports whether Qiao's coordinator sent the response to a decision.
+func fromQiao(head map[string]string) bool { return head[protocol.HeadStatus] != "" }
 
 // trueStatus is the status in the head map, where our own coordinator tells it;
 // the message has one that makes a Java client do the right thing.
@@ -169,13 +170,13 @@ func trueStatus(head map[string]string, status protocol.GlobalStatus) protocol.G
 	return status
 }
 
-func (t transactions) ask(ctx context.Context, op string, r request) (reply, error) {
-	return t.askFor(ctx, t.c.times.Load().tm, op, r)
+func (t transactions) call(ctx context.Context, op string, r request) (reply, error) {
+	return t.callWithin(ctx, t.c.timeouts.Load().tm, op, r)
 }
 
-// askFor is ask for a time.
-func (t transactions) askFor(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
-	answer, err := t.c.ask(ctx, patience, op, r)
+// callWithin is call with the given time-out.
+func (t transactions) callWithin(ctx context.Context, patience time.Duration, op string, r request) (reply, error) {
+	answer, err := t.c.call(ctx, patience, op, r)
 	result, ok := protocol.ResultOf(answer.Message)
 	if err != nil || !ok || result.Code == protocol.ResultSuccess {
 		return answer, err

@@ -22,10 +22,9 @@ const NoIsolation XAOption = 1
 
 type xaKey struct{}
 
-// WithXA returns a context whose local transaction is a branch under XA, on a data source of
-// the mode AT with Config.AlsoXA. The database itself rolls it back, so that it may have
-// statements that AT refuses with ErrUnsupported. Give it to BeginTx, or to a single
-// statement:
+// WithXA returns a context whose local transaction is a branch under XA, on a data source of the mode AT with
+// Config.AlsoXA. The database itself rolls it back, so that it may have statements that AT refuses with
+// ErrUnsupported. Give it to BeginTx, or to an autocommit statement:
 //
 //	tx, err := db.BeginTx(datasource.WithXA(ctx), nil)
 //
@@ -43,18 +42,18 @@ func WithXA(ctx context.Context, options ...XAOption) context.Context {
 	return context.WithValue(ctx, xaKey{}, true)
 }
 
-// underXA tells work that is to be an XA branch.
+// underXA reports whether ctx asks for an XA branch.
 func underXA(ctx context.Context) bool { return ctx.Value(xaKey{}) != nil && wrap.XID(ctx) != "" }
 
-// bothConnector opens connections under AT, which run the local transactions of WithXA on a
+// hybridConnector opens connections under AT, which run the local transactions of WithXA on a
 // session of their own.
-type bothConnector struct {
+type hybridConnector struct {
 	*at.Connector
 	xa *xa.Connector
 }
 
-// openBoth opens a database whose local transactions are under AT, and under XA with WithXA.
-func openBoth(ctx context.Context, inner driver.Connector, forAT at.Config, forXA xa.Config) (driver.Connector, error) {
+// openHybrid opens a database whose local transactions are under AT, and under XA with WithXA.
+func openHybrid(ctx context.Context, inner driver.Connector, forAT at.Config, forXA xa.Config) (driver.Connector, error) {
 	under, err := at.Open(ctx, inner, forAT)
 	if err != nil {
 		return nil, err
@@ -64,21 +63,21 @@ func openBoth(ctx context.Context, inner driver.Connector, forAT at.Config, forX
 	if err != nil {
 		return nil, errors.Join(err, under.Close())
 	}
-	return bothConnector{under, beside}, nil
+	return hybridConnector{under, beside}, nil
 }
 
-func (c bothConnector) Connect(ctx context.Context) (driver.Conn, error) {
+func (c hybridConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	inner, err := c.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &bothConn{Conn: inner.(wrap.Conn), xa: c.xa}, nil
+	return &hybridConn{Conn: inner.(wrap.Conn), xa: c.xa}, nil
 }
 
-func (c bothConnector) Close() error { return errors.Join(c.xa.Close(), c.Connector.Close()) }
+func (c hybridConnector) Close() error { return errors.Join(c.xa.Close(), c.Connector.Close()) }
 
-// bothConn is a connection under AT.
-type bothConn struct {
+// hybridConn is a connection under AT.
+type hybridConn struct {
 	wrap.Conn
 	xa *xa.Connector
 	// branch is the connection of the local transaction under XA that is open, nil when none
@@ -90,12 +89,12 @@ type bothConn struct {
 	opts     driver.TxOptions
 }
 
-// elsewhere tells work that does not belong on the connection under AT.
-func (c *bothConn) elsewhere(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
+// needsXA reports whether work must run on an XA connection.
+func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
 
 // join is called before a statement. If that is the first of a local transaction that was begun outside of global ones,
 // and has WithXA, an XA branch takes the place of the empty transaction. AT joins by itself.
-func (c *bothConn) join(ctx context.Context) error {
+func (c *hybridConn) join(ctx context.Context) error {
 	tx := c.joinable
 	c.joinable = nil
 	if tx == nil || !underXA(ctx) {
@@ -113,7 +112,7 @@ func (c *bothConn) join(ctx context.Context) error {
 }
 
 // route finds the connection for work with ctx. done is to be called when the work is.
-func (c *bothConn) route(ctx context.Context) (conn wrap.Conn, done func() error, err error) {
+func (c *hybridConn) route(ctx context.Context) (conn wrap.Conn, done func() error, err error) {
 	if err := c.join(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -133,7 +132,7 @@ func (c *bothConn) route(ctx context.Context) (conn wrap.Conn, done func() error
 	return inner.(wrap.Conn), inner.Close, nil
 }
 
-func (c *bothConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
 	c.joinable = nil
 	conn, done, err := c.route(ctx)
 	if err != nil {
@@ -155,21 +154,21 @@ func (c *bothConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.T
 	return watched, nil
 }
 
-// watchedTx is a local transaction that calls over when it has ended.
+// watchedTx is a local transaction that calls onEnd when it has ended.
 type watchedTx struct {
 	driver.Tx
-	over func() error
+	onEnd func() error
 }
 
 func (t watchedTx) Commit() error {
 	err := t.Tx.Commit()
-	_ = t.over() // what is prepared is the database's
+	_ = t.onEnd() // what is prepared is the database's
 	return err
 }
 
-func (t watchedTx) Rollback() error { return wrap.Also(t.Tx.Rollback(), t.over()) }
+func (t watchedTx) Rollback() error { return wrap.Also(t.Tx.Rollback(), t.onEnd()) }
 
-func (c *bothConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+func (c *hybridConn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	conn, done, err := c.route(ctx)
 	if err != nil {
 		return nil, err
@@ -179,7 +178,7 @@ func (c *bothConn) ExecContext(ctx context.Context, query string, args []driver.
 	return result, err
 }
 
-func (c *bothConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+func (c *hybridConn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	conn, done, err := c.route(ctx)
 	if err != nil {
 		return nil, err
@@ -188,11 +187,11 @@ func (c *bothConn) QueryContext(ctx context.Context, query string, args []driver
 	if err != nil || conn == c.Conn || c.branch != nil {
 		return rows, wrap.Also(err, done())
 	}
-	return keep(rows, done)
+	return bufferRows(rows, done)
 }
 
-// keep reads rows whose connection is not kept.
-func keep(rows driver.Rows, done func() error) (driver.Rows, error) {
+// bufferRows reads rows into memory, so that their connection can be released.
+func bufferRows(rows driver.Rows, done func() error) (driver.Rows, error) {
 	kept, _, err := wrap.Keep(rows, 0)
 	_ = done()
 	if err != nil {
@@ -201,17 +200,17 @@ func keep(rows driver.Rows, done func() error) (driver.Rows, error) {
 	return kept, nil
 }
 
-func (c *bothConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+func (c *hybridConn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	if wrap.XID(ctx) != "" {
 		if err := c.join(ctx); err != nil {
 			return nil, err
 		}
 	}
-	s := &bothStmt{conn: c, query: query}
+	s := &hybridStmt{conn: c, query: query}
 	if c.branch != nil { // the session under AT does not see the branch's tables, and would wait for its locks
 		return s, nil
 	}
-	if c.elsewhere(ctx) { // AT need not know the statement
+	if c.needsXA(ctx) { // AT need not know the statement
 		ctx = at.WithoutGlobalLocks(xid.NewContext(ctx, ""))
 	}
 	if err := s.underAT(ctx); err != nil {
@@ -221,7 +220,7 @@ func (c *bothConn) PrepareContext(ctx context.Context, query string) (driver.Stm
 }
 
 // Lend gives f the driver's own connection, for wrap.Lend.
-func (c *bothConn) Lend(ctx context.Context, f func(inner any) error) error {
+func (c *hybridConn) Lend(ctx context.Context, f func(inner any) error) error {
 	conn, done, err := c.route(ctx)
 	if err != nil {
 		return err
@@ -236,7 +235,7 @@ func (c *bothConn) Lend(ctx context.Context, f func(inner any) error) error {
 }
 
 // Close ends a branch that is open, too.
-func (c *bothConn) Close() error {
+func (c *hybridConn) Close() error {
 	err := c.Conn.Close()
 	if c.branch != nil {
 		err = wrap.Also(err, c.branch.Close())
@@ -252,15 +251,15 @@ type fullStmt interface {
 	driver.NamedValueChecker
 }
 
-// bothStmt is prepared under AT, and once more where it runs in a branch under XA.
-type bothStmt struct {
+// hybridStmt is prepared under AT, and once more where it runs in a branch under XA.
+type hybridStmt struct {
 	fullStmt // nil until it is prepared under AT
-	conn     *bothConn
+	conn     *hybridConn
 	query    string
 }
 
 // underAT prepares the statement under AT, unless it is.
-func (s *bothStmt) underAT(ctx context.Context) error {
+func (s *hybridStmt) underAT(ctx context.Context) error {
 	if s.fullStmt != nil {
 		return nil
 	}
@@ -271,29 +270,29 @@ func (s *bothStmt) underAT(ctx context.Context) error {
 	return err
 }
 
-func (s *bothStmt) Close() error {
+func (s *hybridStmt) Close() error {
 	if s.fullStmt == nil {
 		return nil
 	}
 	return s.fullStmt.Close()
 }
 
-func (s *bothStmt) NumInput() int {
+func (s *hybridStmt) NumInput() int {
 	if s.fullStmt == nil {
 		return -1
 	}
 	return s.fullStmt.NumInput()
 }
 
-func (s *bothStmt) CheckNamedValue(v *driver.NamedValue) error {
+func (s *hybridStmt) CheckNamedValue(v *driver.NamedValue) error {
 	if s.fullStmt == nil {
 		return s.conn.CheckNamedValue(v)
 	}
 	return s.fullStmt.CheckNamedValue(v)
 }
 
-func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	if !s.conn.elsewhere(ctx) {
+func (s *hybridStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	if !s.conn.needsXA(ctx) {
 		s.conn.joinable = nil
 		if err := s.underAT(ctx); err != nil {
 			return nil, err
@@ -309,8 +308,8 @@ func (s *bothStmt) ExecContext(ctx context.Context, args []driver.NamedValue) (d
 	return result, err
 }
 
-func (s *bothStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
-	if !s.conn.elsewhere(ctx) {
+func (s *hybridStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	if !s.conn.needsXA(ctx) {
 		s.conn.joinable = nil
 		if err := s.underAT(ctx); err != nil {
 			return nil, err
@@ -325,11 +324,11 @@ func (s *bothStmt) QueryContext(ctx context.Context, args []driver.NamedValue) (
 	if err != nil {
 		return nil, wrap.Also(err, done())
 	}
-	return keep(rows, done)
+	return bufferRows(rows, done)
 }
 
 // prepare prepares the statement where it runs under XA.
-func (s *bothStmt) prepare(ctx context.Context) (own driver.Stmt, done func() error, err error) {
+func (s *hybridStmt) prepare(ctx context.Context) (own driver.Stmt, done func() error, err error) {
 	conn, left, err := s.conn.route(ctx)
 	if err != nil {
 		return nil, nil, err

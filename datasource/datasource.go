@@ -65,37 +65,34 @@ const (
 
 // Errors that callers may want to tell apart. Match them with errors.Is.
 var (
-	// ErrNoUndoTable: the database lacks the tables that AT needs; see
-	// CreateUndoTable.
+	// ErrNoUndoTable means that the database lacks the tables that AT needs; see CreateUndoTable.
 	ErrNoUndoTable = at.ErrNoUndoTable
-	// ErrInMemory: an in-memory SQLite database cannot take part.
+	// ErrInMemory means that an in-memory SQLite database cannot take part.
 	ErrInMemory = at.ErrInMemory
-	// ErrUnsupported: AT cannot protect a statement, so it was not executed; the
-	// error says why and what to do instead.
+	// ErrUnsupported means that AT cannot protect a statement, so it was not executed; the error says why and what to
+	// do instead.
 	ErrUnsupported = sqlparse.ErrUnsupported
-	// ErrNoPrimaryKey: AT cannot name the rows of a table without one.
+	// ErrNoPrimaryKey means that AT cannot name the rows of a table without one.
 	ErrNoPrimaryKey = meta.ErrNoPrimaryKey
-	// ErrMismatch: a statement's context carries a global transaction that its
-	// local transaction is not part of.
+	// ErrMismatch means that a statement's context carries a global transaction that its local transaction is not
+	// part of.
 	ErrMismatch = at.ErrMismatch
-	// ErrMustRollBack: a local transaction can only be rolled back.
+	// ErrMustRollBack means that a local transaction can only be rolled back.
 	ErrMustRollBack = at.ErrMustRollBack
-	// ErrRowsMoved: other sessions changed the rows while a statement ran; the
-	// local transaction may be tried again.
+	// ErrRowsMoved means that other sessions changed the rows while a statement ran; the local transaction may be
+	// tried again.
 	ErrRowsMoved = at.ErrRowsMoved
-	// ErrPrimaryKeyChanged: an UPDATE assigns a primary key column.
+	// ErrPrimaryKeyChanged means that an UPDATE assigns a primary key column.
 	ErrPrimaryKeyChanged = at.ErrPrimaryKeyChanged
-	// ErrOutcomeUnknown: the connection broke during COMMIT; roll the global
-	// transaction back.
+	// ErrOutcomeUnknown means that the connection broke during COMMIT; roll the global transaction back.
 	ErrOutcomeUnknown = at.ErrOutcomeUnknown
-	// ErrBranchTimeout: a local transaction under XA ran longer than
-	// Config.BranchTimeout and was rolled back.
+	// ErrBranchTimeout means that a local transaction under XA ran longer than Config.BranchTimeout and was rolled
+	// back.
 	ErrBranchTimeout = xa.ErrBranchTimeout
-	// ErrNotSupported: the database cannot prepare transactions; the error says
-	// what to change.
+	// ErrNotSupported means that the database cannot prepare transactions; the error says what to change.
 	ErrNotSupported = xa.ErrNotSupported
-	// ErrNotIsolated: it cannot be found out whether a branch of WithXA would change rows
-	// of open AT branches; the error says why.
+	// ErrNotIsolated means that it cannot be found out whether a branch of WithXA would change rows of open AT
+	// branches; the error says why.
 	ErrNotIsolated = xa.ErrNotIsolated
 )
 
@@ -117,11 +114,10 @@ type Config struct {
 	// an id kept in the file.
 	ResourceID string
 
-	// SeataGo: services of seata-go work on the database, too. Both see each other's locks
-	// then: ResourceID is by default seata-go's, the DSN without its parameters, and rows
-	// are locked under the tables' names in capitals, too. Give the very DSN that those
-	// services have. Its user and password become part of the name, as theirs do, and so of
-	// what the coordinator stores. Set it in all services on the database or in none.
+	// SeataGo is for a database that seata-go's services use, too. Both see each other's locks then: ResourceID is by
+	// default seata-go's, the DSN without its parameters, and rows are locked under the tables' names in capitals,
+	// too. Give the very DSN that those services have. Its user and password become part of the name, as theirs do,
+	// and so of what the coordinator stores. Set it in all services on the database or in none.
 	SeataGo bool
 
 	// Mode is AT by default. The fields below say which mode reads them; a database
@@ -149,20 +145,18 @@ type Config struct {
 	// client.rm.xaConnectionTwoPhaseHoldTimeout; negative closes it at once.
 	HoldPrepared time.Duration
 
-	// GlobalLocks (AT, as all that follow but Log): local transactions outside of global
-	// ones, and single statements, respect global locks, as with WithGlobalLocks. Without
-	// it they may change what a rollback has to restore.
+	// GlobalLocks makes local transactions and autocommit statements outside of global transactions respect global
+	// row locks, as WithGlobalLocks does. Without it they may change rows that a rollback has to restore. This field
+	// and the following ones, except Log, apply to AT.
 	GlobalLocks bool
 
-	// LockWait is how long a single statement waits for rows that another
-	// global transaction holds. Default 3 s.
+	// LockWait is how long an autocommit statement waits for rows that another global transaction holds. Default 3 s.
 	LockWait time.Duration
 	// HoldWait is how long an explicit local transaction waits for them when it
 	// commits; it holds its local locks meanwhile. Default 100 ms. SQLite does
 	// not wait there.
 	HoldWait time.Duration
-	// LockPoll is the first interval between two looks at a lock; it grows
-	// tenfold. Default 10 ms.
+	// LockPoll is the initial interval for polling a lock; it grows to ten times as much. Default 10 ms.
 	LockPoll time.Duration
 	// BusyWait is how long SQLite's write lock is waited for. Default 5 s.
 	BusyWait time.Duration
@@ -175,15 +169,14 @@ type Config struct {
 	// written: org.apache.seata, the default, or io.seata where Java services
 	// before 2.1.0 work on the same database. Both are read.
 	JavaPackage string
-	// UndoCompressor packs long undo records: none, zip, gzip, bzip2, lz4,
-	// deflater or zstd. Each is read whatever is set. Default zip, as Java's
-	// client.undo.compress.type.
+	// UndoCompressor compresses long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Each is read
+	// whatever is set. Default zip, as Java's client.undo.compress.type.
 	UndoCompressor string
-	// UndoThreshold is the length above which an undo record is packed, in bytes.
-	// Default 65,536, as Java's client.undo.compress.threshold.
+	// UndoThreshold is the length above which an undo record is compressed, in bytes. Default 65,536, as Java's
+	// client.undo.compress.threshold.
 	UndoThreshold int
 
-	// Log receives what no caller can be told. Default: nothing is logged.
+	// Log receives problems that cannot be returned to a caller. Default: nothing is logged.
 	Log *slog.Logger
 }
 
@@ -251,7 +244,7 @@ type dsnConnector struct {
 func (c dsnConnector) Connect(context.Context) (driver.Conn, error) { return c.driver.Open(c.dsn) }
 func (c dsnConnector) Driver() driver.Driver                        { return c.driver }
 
-// Wrap puts Config.Mode around a connector of any driver, for sql.OpenDB.
+// Wrap is like Open for a connector of any driver. Pass the result to sql.OpenDB.
 func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Config) (driver.Connector, error) {
 	dialect, id, err := cfg.database()
 	if err != nil {
@@ -287,7 +280,7 @@ func (cfg Config) openMode(ctx context.Context, c rm.Coordinator, inner driver.C
 	}
 	switch {
 	case cfg.AlsoXA:
-		return openBoth(ctx, inner, forAT, forXA)
+		return openHybrid(ctx, inner, forAT, forXA)
 	case cfg.Mode == AT:
 		return opened(at.Open(ctx, inner, forAT))
 	case cfg.Mode == XA:
@@ -334,7 +327,7 @@ func (cfg Config) dialect() (schema.Dialect, error) {
 	return DialectOf(cfg.Driver)
 }
 
-// DialectOf is the dialect of a driver by its usual name.
+// DialectOf returns the dialect for a driver's usual name.
 func DialectOf(driverName string) (schema.Dialect, error) {
 	switch driverName {
 	case "mysql":
@@ -399,16 +392,15 @@ func PostgreSQLResourceID(dsn string) (string, error) {
 	return strings.ReplaceAll(id, ",", "|"), nil // a comma separates resource ids on the wire
 }
 
-// WithGlobalLocks returns a context for work outside of global transactions that respects
-// their locks, as Java's @GlobalLock does. Give it to BeginTx, or to a single statement:
+// WithGlobalLocks returns a context for work outside of global transactions that respects their locks, as Java's
+// @GlobalLock does. Give it to BeginTx, or to an autocommit statement:
 //
 //	tx, err := db.BeginTx(datasource.WithGlobalLocks(ctx), nil)
 //
-// Before the local transaction commits, and before a SELECT … FOR UPDATE returns rows, the
-// coordinator is asked whether a global transaction has changed them and is still open. If
-// so, the call waits for Config.HoldWait (a single statement for Config.LockWait), and then
-// fails with rm.ErrLockConflict; the local transaction is rolled back. Statements that AT
-// cannot protect are refused with ErrUnsupported. Inside of a global transaction, and under
+// Before the local transaction commits, and before a SELECT … FOR UPDATE returns rows, the coordinator is asked
+// whether a global transaction has changed them and is still open. If so, the call waits for Config.HoldWait (an
+// autocommit statement for Config.LockWait), and then fails with rm.ErrLockConflict; the local transaction is rolled
+// back. Statements that AT cannot protect are refused with ErrUnsupported. Inside of a global transaction, and under
 // XA, the context changes nothing.
 func WithGlobalLocks(ctx context.Context) context.Context { return at.WithGlobalLocks(ctx) }
 
@@ -427,8 +419,8 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 // PreparedBranch is a branch in doubt.
 type PreparedBranch = xa.PreparedBranch
 
-// CreateUndoTable makes the tables that AT needs where they are missing. Open
-// does not: a service seldom may. db need not be opened by this package.
+// CreateUndoTable creates the tables that AT needs where they are missing. Open does not, since a service seldom has
+// that privilege. db need not be opened by this package.
 func CreateUndoTable(ctx context.Context, db *sql.DB, dialect schema.Dialect) error {
 	return at.CreateUndoTable(ctx, db, dialect)
 }

@@ -11,13 +11,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Register makes Config.Mode around d available as sql.Open(name, dsn), for programs
-// whose framework opens the database itself. Call it once: like sql.Register,
-// it panics when the name is taken.
+// Register wraps d for Config.Mode and registers it for sql.Open(name, dsn), for programs whose framework opens the
+// database itself. Call it once: like sql.Register, it panics when the name is taken.
 //
-// The Driver of such a pool takes part, too, so that wrappers such as otelsql can build their own pools on it.
-// All pools with the same DSN share one resource, which is closed with the last of them. Once the driver's Open
-// method was called, the resource stays open until the client is closed.
+// The Driver of such a pool takes part, too, so that wrappers such as otelsql can build their own pools on it. All
+// pools with the same DSN share one resource, which is closed with the last of them. Once the driver's Open method
+// was called, the resource stays open until the client is closed.
 func Register(c rm.Coordinator, name string, d driver.Driver, cfg Config) {
 	sql.Register(name, &registeredDriver{driver: d, coordinator: c, cfg: cfg})
 }

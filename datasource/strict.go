@@ -33,8 +33,8 @@ var ErrLocalWrite = errors.New("a write outside of any global transaction")
 const strictRemedy = "pass the transaction's context (in GORM, with WithContext), " +
 	"or one from datasource.AllowLocal if the write is meant to be local"
 
-// AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Give it to BeginTx,
-// or to a single statement. If ctx carries a global transaction, the writes still belong to that.
+// AllowLocal returns a context whose writes Config.Strict accepts outside of a global transaction. Give it to
+// BeginTx, or to an autocommit statement. If ctx carries a global transaction, the writes still belong to that.
 func AllowLocal(ctx context.Context) context.Context {
 	if deliberate(ctx) {
 		return ctx

@@ -9,13 +9,13 @@ import (
 	"time"
 )
 
-// Backlog is how an outbox is doing, for metrics and alerts.
+// Backlog describes the unsent messages, for metrics and alerts.
 type Backlog struct {
 	// Waiting counts the messages that are to be sent, Oldest is when the first of them was
 	// put: the zero time if there is none.
 	Waiting int
 	Oldest  time.Time
-	// SetAside counts those that somebody has to look at.
+	// SetAside counts the dead letters, which need an operator.
 	SetAside int
 }
 
@@ -34,7 +34,7 @@ func (o *Outbox) Backlog(ctx context.Context) (b Backlog, err error) {
 	return b, nil
 }
 
-// Aside is a message that was not sent and is not tried again by itself.
+// Aside is a dead letter: a message that could not be sent and is not retried automatically.
 type Aside struct {
 	Message
 	// Attempts is how often it failed while others were sent, LastError why.
@@ -59,21 +59,21 @@ func (o *Outbox) SetAside(ctx context.Context, limit int) (found []Aside, err er
 	return found, rows.Err()
 }
 
-// Retry has messages sent that were set aside, by their ids, and returns how many there
-// were. Later messages with the same key may have been sent in the meantime.
+// Retry requeues the set-aside messages with these ids, and returns how many there were. Later messages with the same
+// key may have been sent in the meantime.
 func (o *Outbox) Retry(ctx context.Context, ids ...string) (int64, error) {
-	return o.settle(ctx, "UPDATE "+o.byID+" SET set_aside = 0, attempts = 0", ids)
+	return o.changeAside(ctx, "UPDATE "+o.byID+" SET set_aside = 0, attempts = 0", ids)
 }
 
 // Discard deletes messages that were set aside, by their ids, and returns how many there
 // were.
 func (o *Outbox) Discard(ctx context.Context, ids ...string) (int64, error) {
-	return o.settle(ctx, o.deleteByID, ids)
+	return o.changeAside(ctx, o.deleteByID, ids)
 }
 
-// settle runs a statement on set-aside messages. It finds their rows first: message_id has no index, and a statement
+// changeAside runs a statement on set-aside messages. It finds their rows first: message_id has no index, and a statement
 // that searched for it would lock the whole table against the relay and the application.
-func (o *Outbox) settle(ctx context.Context, statement string, ids []string) (n int64, err error) {
+func (o *Outbox) changeAside(ctx context.Context, statement string, ids []string) (n int64, err error) {
 	if len(ids) == 0 {
 		return 0, nil
 	}
@@ -95,9 +95,9 @@ func (o *Outbox) settle(ctx context.Context, statement string, ids []string) (n 
 	return n, nil
 }
 
-// note writes down why a message failed, counts the attempt if it counts, and sets the
-// message aside if it is refused or the count has reached the limit.
-func (o *Outbox) note(ctx context.Context, id int64, counts, refused bool, limit int, cause error) (aside bool, err error) {
+// recordFailure stores why a message failed, counts the attempt if it counts, and sets the message aside if it is
+// refused or the count has reached the limit.
+func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bool, limit int, cause error) (aside bool, err error) {
 	var attempts int
 	if err := o.db.QueryRowContext(ctx, o.sql("SELECT attempts FROM qiao_outbox WHERE id = ?"), id).Scan(&attempts); err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)

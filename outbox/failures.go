@@ -19,10 +19,10 @@ type failures struct {
 type failure struct {
 	times int
 	last  time.Time
-	// sent is failures.sent at the last failure, and alone whether it had grown since the one before. Only then is the
-	// message or topic to blame, and not the broker.
-	sent  int
-	alone bool
+	// sent is failures.sent at the last failure, and isolated whether it had grown since the one before. Only then is
+	// the message or topic to blame, and not the broker.
+	sent     int
+	isolated bool
 	// yield is when others have had nine times as long as the last call kept them waiting.
 	yield time.Time
 }
@@ -38,7 +38,7 @@ func (f *failures) add(batch []*entry, now time.Time, took time.Duration) {
 		if old == nil {
 			old = &failure{sent: f.sent}
 		}
-		return &failure{times: old.times + 1, last: now, sent: f.sent, alone: f.sent > old.sent,
+		return &failure{times: old.times + 1, last: now, sent: f.sent, isolated: f.sent > old.sent,
 			yield: now.Add(min(9*took, longestPause))}
 	}
 	f.broker = *after(&f.broker)
@@ -90,7 +90,7 @@ func (f *failures) due(suspects []*entry, now time.Time) (next *entry, wait time
 			own, longest = topic, time.Second
 		}
 		left := max(own.left(now, longest), f.broker.left(now, longest))
-		if topic != nil && (topic.alone || topic.times > 1 && f.sent > topic.sent) {
+		if topic != nil && (topic.isolated || topic.times > 1 && f.sent > topic.sent) {
 			// Other topics work. One that is slow to fail must not take up their time.
 			left = max(left, topic.yield.Sub(now))
 		}

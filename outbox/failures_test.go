@@ -103,11 +103,11 @@ func TestAnOutageIsProbedOnceASecond(t *testing.T) {
 func TestALongBacklogIsNotReadWhole(t *testing.T) {
 	g := sqliteRig(t)
 	g.failBad(errBroker, 0)
-	defer func(n int) { farthest = n }(farthest)
-	farthest = 200
+	defer func(n int) { maxLookahead = n }(maxLookahead)
+	maxLookahead = 200
 	g.fill(1000, func(int) Message { return Message{Topic: "bad", Key: "k"} })
 	g.idle(5 * time.Second)
-	require.Len(t, g.relay.queue.entries, farthest+g.relay.page)
+	require.Len(t, g.relay.queue.entries, maxLookahead+g.relay.page)
 	g.failBad(nil, 0)
 	g.await(1000)
 }

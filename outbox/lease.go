@@ -7,26 +7,25 @@ import (
 	"time"
 )
 
-// lease is the right to send, of which there is one for each outbox: a row with its owner
-// and a number that the owner counts up. It runs out when the number has stood still for a
-// while on the clock of whoever wants it, so that the clocks of the machines need not agree.
+// lease is the exclusive right to send an outbox's messages: a row with the owner and a heartbeat counter. It expires
+// when a contender has seen no heartbeat for a while on its own clock, so the machines' clocks need not agree.
 type lease struct {
 	// me names this relay.
 	me string
-	// length is how long the owner may send after it has counted.
-	length time.Duration
+	// duration is how long the owner may send after a heartbeat.
+	duration time.Duration
 	// until is when this relay has to have stopped.
 	until time.Time
-	// owner and beat are what the last look at the row showed, since when they did.
+	// owner and beat are the values last read from the row; since is when they were first seen.
 	owner string
 	beat  int64
 	since time.Time
 }
 
-// hold gets the lease, or prolongs it so that half of its length is left at least.
-func (l *lease) hold(ctx context.Context, o *Outbox, now func() time.Time) (held bool, err error) {
+// acquire takes the lease, or renews it so that at least half of its duration is left.
+func (l *lease) acquire(ctx context.Context, o *Outbox, now func() time.Time) (held bool, err error) {
 	start := now()
-	if l.until.Sub(start) >= l.length/2 {
+	if l.until.Sub(start) >= l.duration/2 {
 		return true, nil
 	}
 	var owner string
@@ -37,8 +36,8 @@ func (l *lease) hold(ctx context.Context, o *Outbox, now func() time.Time) (held
 	if owner != l.owner || beat != l.beat || l.since.IsZero() {
 		l.owner, l.beat, l.since = owner, beat, now() // not start: the query may have waited
 	}
-	// The owner has counted before this relay saw it, and stops a quarter earlier.
-	if owner != l.me && owner != "" && start.Sub(l.since) < l.length+l.length/4 {
+	// The owner's heartbeat came before this relay saw it, and the owner stops a quarter earlier.
+	if owner != l.me && owner != "" && start.Sub(l.since) < l.duration+l.duration/4 {
 		return false, nil
 	}
 	result, err := o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox_relay SET owner = ?, beat = beat + 1 WHERE id = 1 AND owner = ? AND beat = ?"),
@@ -50,12 +49,12 @@ func (l *lease) hold(ctx context.Context, o *Outbox, now func() time.Time) (held
 	if err != nil || n == 0 {
 		return false, err
 	}
-	l.until = start.Add(l.length)
+	l.until = start.Add(l.duration)
 	return true, nil
 }
 
-// keep renews a held lease until stop is called; nothing else may use l meanwhile. The context ends when the lease expires.
-func (l *lease) keep(ctx context.Context, o *Outbox, now func() time.Time) (leased context.Context, stop func()) {
+// keepAlive renews a held lease until stop is called; nothing else may use l meanwhile. The context ends when the lease expires.
+func (l *lease) keepAlive(ctx context.Context, o *Outbox, now func() time.Time) (leased context.Context, stop func()) {
 	leased, cancel := context.WithCancel(ctx)
 	expiry := time.AfterFunc(l.until.Sub(now()), cancel)
 	stopping := make(chan struct{})
@@ -65,9 +64,9 @@ func (l *lease) keep(ctx context.Context, o *Outbox, now func() time.Time) (leas
 			select {
 			case <-stopping:
 				return
-			case <-time.After(l.length / 16):
+			case <-time.After(l.duration / 16):
 			}
-			if held, _ := l.hold(leased, o, now); held { // after an error it tries again while the lease lasts
+			if held, _ := l.acquire(leased, o, now); held { // after an error it tries again while the lease lasts
 				expiry.Reset(l.until.Sub(now()))
 			}
 		}

@@ -19,14 +19,14 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// ErrTakesNoPart: the context carries a global transaction, but the database was not opened
-// with datasource.Open, so that the message would leave before the transaction has ended.
+// ErrTakesNoPart means that the context carries a global transaction, but the database was not opened with
+// datasource.Open, so that the message would leave before the transaction has ended.
 var ErrTakesNoPart = wrap.ErrTakesNoPart
 
 // Message is what is sent.
 type Message struct {
-	// ID names the message to consumers, which may get it more than once. Put makes one
-	// up if it is empty. At most 64 characters.
+	// ID names the message to consumers, which may get it more than once. Put generates one if it is empty. At most
+	// 64 characters.
 	ID string
 	// Topic, or whatever the broker calls the destination. Required; at most 255 characters.
 	Topic string
@@ -43,7 +43,7 @@ type Message struct {
 	Created time.Time
 }
 
-// Outbox is the table of messages in one database. It may be used concurrently.
+// Outbox is the table of messages in one database. It is safe for concurrent use.
 type Outbox struct {
 	db *sql.DB
 	// postgres: placeholders have numbers.
@@ -87,13 +87,13 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	return o, nil
 }
 
-// isMissing tells whether an error of a database says that a table does not exist.
+// isMissing reports whether an error of a database says that a table does not exist.
 func isMissing(err error) bool {
 	return wrap.MySQLNumber(err) == 1146 || wrap.SQLState(err) == "42P01" || strings.Contains(err.Error(), "no such table") // SQLite has no code for it
 }
 
-// DDL is the script of script/client/outbox/db that makes the tables, for a database/sql
-// driver: "mysql" (MariaDB too), "pgx" or "sqlite". It changes nothing where they are.
+// DDL is the script of script/client/outbox/db that creates the tables, for a database/sql driver: "mysql" (MariaDB
+// too), "pgx" or "sqlite". It changes nothing where they are.
 func DDL(driver string) (string, error) {
 	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
 	if name == "" {
@@ -103,7 +103,8 @@ func DDL(driver string) (string, error) {
 	return string(script), err
 }
 
-// CreateTables makes the tables of the outbox where they are missing. It is an error if one is there that lacks columns.
+// CreateTables creates the tables of the outbox where they are missing. It is an error if one is there that lacks
+// columns.
 func CreateTables(ctx context.Context, db *sql.DB, driver string) error {
 	script, err := DDL(driver)
 	if err != nil {
@@ -121,9 +122,9 @@ type Execer interface {
 	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
 }
 
-// beneath is the Execer of database/sql in one of bun, which writes the arguments into the statement: nobody could tell the global
-// transaction then, and the message would not wait for its end.
-func beneath(tx Execer) Execer {
+// unwrapBun returns the database/sql Execer inside one of bun. bun interpolates arguments into the statement, which
+// would lose the XID, so the message would not wait for its global transaction.
+func unwrapBun(tx Execer) Execer {
 	v := reflect.Indirect(reflect.ValueOf(tx))
 	if v.Kind() != reflect.Struct || v.Type().PkgPath() != "github.com/uptrace/bun" {
 		return tx
@@ -136,16 +137,15 @@ func beneath(tx Execer) Execer {
 	return tx
 }
 
-// putTogether bounds the messages of one INSERT.
-const putTogether = 50
+// maxInsertRows bounds the messages of one INSERT.
+const maxInsertRows = 50
 
-// Put writes messages, in this order. They leave when the local transaction tx has
-// committed, and the global transaction that it belongs to, too. Put a message after the
-// change that it tells of: the lock on the changed row then orders the messages of
-// concurrent transactions as it orders their changes. One INSERT has 50 messages at most: if tx is
-// no transaction, an error of the database may leave the first of more written.
+// Put writes messages, in this order. They are sent when the local transaction tx has committed, and the global
+// transaction that it belongs to, too. Put a message after the change that it describes: the lock on the changed row
+// then orders the messages of concurrent transactions as it orders their changes. One INSERT has 50 messages at most:
+// if tx is no transaction, an error of the database may leave the first of more written.
 func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error {
-	created, tx := time.Now().UnixMilli(), beneath(tx)
+	created, tx := time.Now().UnixMilli(), unwrapBun(tx)
 	const perRow = 7
 	args := make([]any, 0, perRow*len(messages))
 	for _, m := range messages {
@@ -161,7 +161,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		}
 		args = append(args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, created)
 	}
-	for some := range slices.Chunk(args, perRow*putTogether) {
+	for some := range slices.Chunk(args, perRow*maxInsertRows) {
 		rows := strings.TrimSuffix(strings.Repeat("(?, ?, ?, ?, ?, ?, ?), ", len(some)/perRow), ", ")
 		_, err := tx.ExecContext(ctx, o.sql("INSERT INTO qiao_outbox (message_id, xid, topic, ordering_key, headers, body, created) VALUES "+rows), some...)
 		if err != nil {

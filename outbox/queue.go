@@ -46,9 +46,9 @@ const (
 	idlePace = 200 * time.Microsecond
 )
 
-// farthest is how many messages the relay passes in search of a topic that works. It bounds the memory that the
+// maxLookahead is how many messages the relay passes in search of a topic that works. It bounds the memory that the
 // relay needs during an outage of the broker. A test lowers it.
-var farthest = 500_000
+var maxLookahead = 500_000
 
 // batch returns up to width messages that may be sent together, in their order.
 func (q *queue) batch(width int, failed *failures) (batch []*entry) {
@@ -93,7 +93,7 @@ func (q *queue) remove(batch []*entry) {
 
 // hasMore reports whether a larger snapshot should follow at once.
 func (q *queue) hasMore() bool {
-	return q.partial && (len(q.suspects) == 0 || q.left < farthest)
+	return q.partial && (len(q.suspects) == 0 || q.left < maxLookahead)
 }
 
 // refresh takes a new snapshot with at least page further messages, if that is worth its cost, and reports whether it did.
@@ -120,7 +120,7 @@ func (q *queue) refresh(ctx context.Context, o *Outbox, page int, now func() tim
 		// Growing with the rows that are read again keeps the cost for each new message constant.
 		limit := 4*q.left + q.aside
 		if len(q.suspects) > 0 {
-			limit = min(limit, farthest)
+			limit = min(limit, maxLookahead)
 		}
 		next.aside = q.aside
 		if err := next.load(ctx, o, page+limit, idle); err != nil {

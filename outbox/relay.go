@@ -12,17 +12,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrRefused: wrap it in the error of Send if the broker will never take the message, because
-// it is too large, for example. A message is then set aside at once.
+// ErrRefused means that wrap it in the error of Send if the broker will never take the message, because it is too
+// large, for example. A message is then set aside at once.
 var ErrRefused = errors.New("the broker refuses the message")
 
 // RelayConfig says how messages are sent.
 type RelayConfig struct {
-	// Send hands messages to the broker and returns when it has them for good. Those with
-	// the same key must arrive in their order: after one that fails, Send must not send
-	// another with its key. After an error all are repeated, later and fewer at a time.
-	// ctx ends when another relay may take over, and at the latest after 10 s (or Lease, if that is
-	// longer) for each of the first six messages. Calls do not overlap. Required.
+	// Send hands messages to the broker and returns when it has stored them durably. Those with the same key must
+	// arrive in their order: after one that fails, Send must not send another with its key. After an error all are
+	// retried, later and fewer at a time. ctx ends when another relay may take over, and at the latest after 10 s (or
+	// Lease, if that is longer) for each of the first six messages. Calls do not overlap. Required.
 	Send func(ctx context.Context, messages []Message) error
 	// Batch is the most messages of one call of Send, 10,000 at most. Default 100. The first calls,
 	// and those to a slow broker, get fewer.
@@ -30,17 +29,16 @@ type RelayConfig struct {
 	// Attempts is how often a message may fail, while the broker takes others in between,
 	// until it is set aside. Default 50, which takes about 20 minutes.
 	Attempts int
-	// Poll is the pause between two looks at an empty outbox. Default 200 ms.
+	// Poll is the interval for polling an empty outbox. Default 200 ms.
 	Poll time.Duration
-	// Lease is how long a relay may send until it has to show that it lives, and so about
-	// how long the messages wait if it dies. The relay renews it while Send runs.
-	// Default 10 s; relays of one outbox need the same.
+	// Lease is how long a relay may send without renewing its lease, and so about how long the messages wait if it
+	// dies. The relay renews it while Send runs. Default 10 s; relays of one outbox need the same.
 	Lease time.Duration
-	// Logger hears of failures. Nil means slog.Default.
+	// Logger logs failures. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-func (c *RelayConfig) complete() error {
+func (c *RelayConfig) setDefaults() error {
 	if c.Send == nil {
 		return errors.New("outbox: RelayConfig.Send is missing")
 	}
@@ -76,9 +74,9 @@ type Relay struct {
 
 	queue  queue
 	failed failures
-	// width is how many messages the next call of Send may get: one after a batch has failed, then
-	// more and more. page is the smallest limit of a snapshot.
-	width, page int
+	// batchSize is how many messages the next call of Send may get: one after a batch has failed, then more and more.
+	// page is the smallest limit of a snapshot.
+	batchSize, page int
 	// sent are messages that were sent and not deleted yet.
 	sent []rowID
 
@@ -104,12 +102,12 @@ func StartRelay(o *Outbox, cfg RelayConfig) (*Relay, error) {
 }
 
 func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) {
-	if err := cfg.complete(); err != nil {
+	if err := cfg.setDefaults(); err != nil {
 		return nil, err
 	}
-	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), length: cfg.Lease},
-		failed: failures{messages: map[int64]*failure{}, topics: map[string]*failure{}},
-		width:  min(firstWidth, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
+	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), duration: cfg.Lease},
+		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*failure{}},
+		batchSize: min(firstBatchSize, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
 	r.closing, r.canceling = newEvent(), newEvent()
 	return r, nil
 }

@@ -25,7 +25,7 @@ func TestAnOpenLocalTransactionStopsNothing(t *testing.T) {
 			g.putGlobal(before)
 			g.fill(n, func(int) Message { return Message{Topic: "t"} })
 			require.NoError(g, g.Put(g.Context(), after, Message{Topic: "t"}))
-			g.relay.width = n
+			g.relay.batchSize = n
 			g.await(n)
 			require.Zero(g, g.number("SELECT COUNT(*) FROM qiao_outbox"))
 
@@ -71,7 +71,7 @@ func TestALateCommitIsSentAndNotOvertaken(t *testing.T) {
 
 func TestASnapshotThatIsOutOfDate(t *testing.T) {
 	g := sqliteRig(t)
-	g.relay.width = 1
+	g.relay.batchSize = 1
 	g.put(Message{ID: "1", Topic: "t"}, Message{ID: "2", Topic: "t"})
 	g.await(1)
 	g.exec(g.db, "DELETE FROM qiao_outbox; UPDATE sqlite_sequence SET seq = 1")

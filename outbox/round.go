@@ -12,8 +12,8 @@ import (
 const (
 	// databaseWait bounds the statements before a call of Send, and those after it.
 	databaseWait = time.Minute
-	// firstWidth bounds the first batch, for which the broker's speed is not known.
-	firstWidth = 16
+	// firstBatchSize bounds the first batch, for which the broker's speed is not known.
+	firstBatchSize = 16
 )
 
 // round makes one call of Send, if there is anything to send and this relay may. The error
@@ -22,11 +22,11 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	reading, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
 	go r.closing.cancels(reading, cancel)
-	if held, err := r.lease.hold(reading, r.out, r.now); err != nil || !held {
+	if held, err := r.lease.acquire(reading, r.out, r.now); err != nil || !held {
 		r.queue = queue{}
 		return r.cfg.Lease / 4, err
 	}
-	leased, stopRenewing := r.lease.keep(ctx, r.out, r.now)
+	leased, stopRenewing := r.lease.keepAlive(ctx, r.out, r.now)
 	defer stopRenewing()
 	if err := r.deleteSent(ctx); err != nil {
 		return 0, err
@@ -61,7 +61,7 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	}
 	// A batch should end well within its time limit, and before Close would cancel it.
 	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
-	r.width = int(min(fitting+1, float64(min(2*r.width, r.cfg.Batch))))
+	r.batchSize = int(min(fitting+1, float64(min(2*r.batchSize, r.cfg.Batch))))
 	r.failed.accepted(batch)
 	r.queue.remove(batch)
 	r.sent = rows
@@ -71,7 +71,7 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 // choose returns the messages for one call of Send, or else how long to wait.
 func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration, err error) {
 	q := &r.queue
-	if batch = q.batch(r.width, &r.failed); len(batch) == 0 {
+	if batch = q.batch(r.batchSize, &r.failed); len(batch) == 0 {
 		refreshed, err := q.refresh(ctx, r.out, r.page, r.now)
 		if err != nil {
 			*q = queue{} // a smaller snapshot may succeed
@@ -80,7 +80,7 @@ func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration,
 		if refreshed && !q.partial {
 			r.failed.retain(q.entries)
 		}
-		batch = q.batch(r.width, &r.failed)
+		batch = q.batch(r.batchSize, &r.failed)
 	}
 	suspect, wait := r.failed.due(q.suspects, r.now())
 	switch {
@@ -134,7 +134,7 @@ func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took 
 	if len(batch) == 1 {
 		return wait, r.blame(ctx, m, batch, cause)
 	}
-	r.width = 1
+	r.batchSize = 1
 	r.cfg.Logger.Debug("messages of the outbox were not sent and go one by one", "messages", len(batch), "error", cause)
 	return wait, nil
 }
@@ -143,14 +143,14 @@ func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took 
 func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) error {
 	id := batch[0].id
 	f := r.failed.messages[id]
-	counts := f != nil && f.alone
+	counts := f != nil && f.isolated
 	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
 	if !hopeless && !counts && f.times > 1 {
 		return nil // the broker may be down
 	}
 	ctx, cancel := context.WithTimeout(ctx, databaseWait)
 	defer cancel()
-	aside, err := r.out.note(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
+	aside, err := r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
 	if err != nil {
 		return err
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Manager knows the resources of this process and hands each phase-two order
-// to the resource that it names. It may be used concurrently.
+// Manager knows the resources of this process and hands each phase-two request to the resource that it names. It is
+// safe for concurrent use.
 type Manager struct {
 	log       *slog.Logger
 	mu        sync.RWMutex
@@ -26,13 +26,13 @@ type resourceKey struct {
 	id   string
 }
 
-// NewManager returns a Manager without resources. It logs failed orders to log.
+// NewManager returns a Manager without resources. It logs failed phase-two requests to log.
 func NewManager(log *slog.Logger) *Manager {
 	return &Manager{log: log, resources: make(map[resourceKey]Resource)}
 }
 
-// Add makes r the receiver of its orders. It fails when another resource of
-// that type and id is known and not closed, since orders could not be told apart.
+// Add makes r the receiver of its phase-two requests. It fails when another resource of that type and id is known and
+// not closed, since their requests could not be told apart.
 func (m *Manager) Add(r Resource) error {
 	key := resourceKey{r.BranchType(), r.ID()}
 	if key.id == "" {
@@ -52,7 +52,7 @@ func closed(r Resource) bool {
 	return ok && c.Closed()
 }
 
-// Remove forgets r; later orders for it are answered as retryable failures.
+// Remove forgets r; later phase-two requests for it are answered as retryable failures.
 func (m *Manager) Remove(r Resource) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -73,8 +73,8 @@ func (m *Manager) IDs() []string {
 	return slices.Compact(ids)
 }
 
-// Left calls tell if no resource with the id that o is for is open: it was closed or removed. None is added meanwhile: what tell
-// says comes before what is said of that.
+// Left calls tell if the resource that o names was closed or removed. No resource is added during the call, so a
+// withdrawal that tell sends precedes the next registration of that id.
 func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -86,7 +86,7 @@ func (m *Manager) Left(o protocol.BranchOrder, tell func()) {
 	tell()
 }
 
-// DatabaseIDs returns what the resources with these ids say as DatabaseTellers; "" for those that say nothing.
+// DatabaseIDs returns the DatabaseID of each of these resources, or "" for one that has none.
 func (m *Manager) DatabaseIDs(ids []string) []string {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -111,9 +111,8 @@ func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 	return r, nil
 }
 
-// Handle carries out an order of the coordinator and returns the answer to
-// send, or nil for an order that has none. A BranchCommit or BranchRollback is
-// always answered, whatever the resource does: a coordinator that hears nothing
+// Handle executes a phase-two request and returns the answer to send, or nil for a request that has none. A
+// BranchCommit or BranchRollback is always answered, whatever the resource does: a coordinator that gets no response
 // waits for its time-out. A failure's text travels in the answer, as evidence.
 func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.Message {
 	switch o := order.(type) {
@@ -205,10 +204,9 @@ func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (st
 	})
 }
 
-// deleteUndo ignores an order for what has no undo logs here: Seata's coordinator
-// gives it for TCC actions too, and for resources of other processes of the
-// application (org.apache.seata.server.coordinator.DefaultCoordinator,
-// org.apache.seata.core.rpc.netty.ChannelManager).
+// deleteUndo ignores a request for a resource that has no undo logs here: Seata's coordinator sends it for TCC
+// actions too, and for resources of other processes of the application
+// (org.apache.seata.server.coordinator.DefaultCoordinator, org.apache.seata.core.rpc.netty.ChannelManager).
 func (m *Manager) deleteUndo(ctx context.Context, o *protocol.UndoLogDelete) (err error) {
 	r, err := m.find(o.Type, o.ResourceID)
 	cleaner, ok := r.(UndoCleaner)

@@ -15,24 +15,22 @@ import (
 
 // Errors of a resource manager. Match them with errors.Is.
 var (
-	// ErrLockConflict: a row is locked by another global transaction; the error
-	// is a *LockConflict. The local transaction must be rolled back; the work
-	// may be tried again.
+	// ErrLockConflict means that a row is locked by another global transaction; the error is a *LockConflict. The
+	// local transaction must be rolled back; the work may be tried again.
 	ErrLockConflict = protocol.ErrLockConflict
-	// ErrDeadlock: global transactions wait for each other's rows, and this one was chosen
-	// to give way. Roll the global transaction back, and run it again. Such an error
-	// matches ErrLockConflict, too.
+	// ErrDeadlock means that global transactions wait for each other's rows, and this one was chosen as the victim.
+	// Roll the global transaction back, and run it again. Such an error matches ErrLockConflict, too.
 	ErrDeadlock = protocol.ErrDeadlock
-	// ErrNotActive: the global transaction is unknown, decided, or timed out:
-	// it takes no new branch. Do not retry within it.
+	// ErrNotActive means that the global transaction is unknown, decided, or timed out: it takes no new branch. Do
+	// not retry within it.
 	ErrNotActive = errors.New("the global transaction is not active")
-	// ErrUnavailable: no coordinator answered, or its store failed. An *Unavailable tells whether
-	// the request may have been carried out.
+	// ErrUnavailable means that no coordinator answered, or its store failed. An *Unavailable reports whether the
+	// request may have been carried out.
 	ErrUnavailable = protocol.ErrUnavailable
-	// ErrRefused: the coordinator refused the request for another reason.
+	// ErrRefused means that the coordinator refused the request for another reason.
 	ErrRefused = errors.New("the coordinator refused")
-	// ErrNoTableLocks: the coordinator is Java's, or an older one, and cannot tell whether
-	// any row of a table is locked.
+	// ErrNoTableLocks means that the coordinator is Java's, or an older one, and cannot tell whether any row of a
+	// table is locked.
 	ErrNoTableLocks = errors.New("the coordinator supports only row locks, not table locks")
 )
 
@@ -44,7 +42,7 @@ type Unavailable = protocol.Unavailable
 // LockConflict is the error of a registration or lock check that met another
 // transaction's lock.
 type LockConflict struct {
-	// Holder is the XID that holds the row, when the coordinator told it.
+	// Holder is the XID that holds the row, when the coordinator reported it.
 	Holder string
 	// FailFast: the holder is rolling back and may need rows that the caller's
 	// local transaction holds; waiting with them held cannot help.
@@ -69,7 +67,7 @@ func (e *LockConflict) Error() string {
 	return text
 }
 
-// HeldBy tells that it is this transaction which holds the row.
+// HeldBy reports whether the given transaction holds the row.
 func (e *LockConflict) HeldBy(xid string) bool { return e.Holder == xid }
 
 // Is makes errors.Is(err, ErrLockConflict) true, and ErrDeadlock if it is one.
@@ -93,14 +91,11 @@ type Resource interface {
 	// can finish each other's branches.
 	ID() string
 	BranchType() protocol.BranchType
-	// Commit carries out phase two of a committed transaction, and may be
-	// called again for a branch that is finished. It returns
-	// BranchPhaseTwoCommitted, ...CommitFailedRetryable,
-	// ...CommitFailedUnretryable, or ...CommitFailedXAERNOTARetryable for a branch
-	// that is not there and may still appear. An error counts as retryable unless the
-	// status says otherwise, and its text goes to the coordinator as evidence. A
-	// saga, which its application drives, may answer with any status: an order to
-	// go forward may end in compensation.
+	// Commit carries out phase two of a committed transaction, and may be called again for a branch that is finished.
+	// It returns BranchPhaseTwoCommitted, ...CommitFailedRetryable, ...CommitFailedUnretryable, or
+	// ...CommitFailedXAERNOTARetryable for a branch that is not there and may still appear. An error counts as
+	// retryable unless the status says otherwise, and its text goes to the coordinator as evidence. A saga, which its
+	// application drives, may answer with any status: a request to go forward may end in compensation.
 	Commit(ctx context.Context, b Branch) (protocol.BranchStatus, error)
 	// Rollback does the same for a transaction that rolls back, with
 	// BranchPhaseTwoRollbacked, ...RollbackFailedRetryable,
@@ -142,24 +137,22 @@ type Registration struct {
 	// Wait is how long the coordinator may keep the request if another transaction holds the
 	// locks. It may answer sooner: then ask again at intervals.
 	Wait time.Duration
-	// RequestKey, when not empty, lets a coordinator that understands it
-	// recognise the same registration sent twice: it answers with the branch that
-	// there is. So the client asks again by itself when it cannot tell whether the
-	// branch was registered. Give each branch a key of its own.
+	// RequestKey is an optional idempotency key. It lets a coordinator that understands it recognise the same
+	// registration sent twice: it answers with the existing branch. So the client retries by itself when it cannot
+	// tell whether the branch was registered. Give each branch a key of its own.
 	RequestKey string
 }
 
-// Report tells how phase one of a branch ended.
+// Report is the result of a branch's phase one.
 type Report struct {
 	Branch
 	Status protocol.BranchStatus
 }
 
-// LockAwaiter is implemented by Coordinators that let a question about locks wait.
+// LockAwaiter is implemented by Coordinators whose lock queries can block.
 type LockAwaiter interface {
-	// AwaitLocks is CheckLocks for a caller that waits for the rows to be free. A coordinator
-	// that keeps the question answers the callers in the order in which they asked. Others
-	// answer at once.
+	// AwaitLocks is CheckLocks for a caller that waits for the rows to be free. A coordinator that queues the query
+	// answers the callers in the order in which they asked. Others answer at once.
 	AwaitLocks(ctx context.Context, xid string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error
 }
 
@@ -170,8 +163,7 @@ type HoldingAwaiter interface {
 	AwaitLocksHolding(ctx context.Context, xid string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error
 }
 
-// Coordinator is what the resource manager asks of the transaction
-// coordinator. client implements it over the wire.
+// Coordinator is a resource manager's interface to the transaction coordinator. client implements it over the wire.
 type Coordinator interface {
 	// RegisterResource makes the resource known on every coordinator, now and
 	// after each reconnection. It returns when one connected coordinator
@@ -182,7 +174,7 @@ type Coordinator interface {
 	// SafeToRetry there may be a branch; with the same RequestKey, and nothing else
 	// changed, it may be asked for again.
 	RegisterBranch(ctx context.Context, r Registration) (int64, error)
-	// ReportBranch tells how phase one ended. Idempotent.
+	// ReportBranch reports how phase one ended. Idempotent.
 	ReportBranch(ctx context.Context, r Report) error
 	// CheckLocks returns a *LockConflict when one of the rows is locked by a
 	// transaction other than xid.

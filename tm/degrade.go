@@ -43,9 +43,8 @@ type degrade struct {
 
 	mu       sync.Mutex
 	degraded bool
-	// run counts what speaks for a change, in a row: failures, or answers once
-	// degraded.
-	run int
+	// streak counts consecutive failures, or consecutive responses while degraded.
+	streak int
 }
 
 func newDegrade(check *DegradeCheck, log *slog.Logger) *degrade {
@@ -64,9 +63,9 @@ func (d *degrade) active() bool {
 	return d.degraded
 }
 
-// heard notes whether a coordinator answered a request that ctx bounded: any
+// record notes whether a coordinator answered a request that ctx bounded: any
 // answer counts, a refusal too. A caller that gives up shows nothing.
-func (d *degrade) heard(ctx context.Context, err error) {
+func (d *degrade) record(ctx context.Context, err error) {
 	if d == nil || ctx.Err() != nil {
 		return
 	}
@@ -74,13 +73,13 @@ func (d *degrade) heard(ctx context.Context, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if answered != d.degraded {
-		d.run = 0
+		d.streak = 0
 		return
 	}
-	if d.run++; d.run < d.check.AllowTimes {
+	if d.streak++; d.streak < d.check.AllowTimes {
 		return
 	}
-	d.run, d.degraded = 0, !d.degraded
+	d.streak, d.degraded = 0, !d.degraded
 	if d.degraded {
 		d.log.Warn("no coordinator answers: from now on Run works WITHOUT global transactions", "failures", d.check.AllowTimes)
 	} else {
@@ -88,11 +87,11 @@ func (d *degrade) heard(ctx context.Context, err error) {
 	}
 }
 
-// Degraded tells whether Run works without global transactions at the moment.
+// Degraded reports whether Run works without global transactions at the moment.
 func (m *Manager) Degraded() bool { return m.degrade.active() }
 
-// Probe asks the coordinator again and again, as DegradeCheck says, until ctx
-// ends. client calls it; without a DegradeCheck it returns at once.
+// Probe checks the coordinator periodically, as DegradeCheck configures, until ctx ends. client calls it; without a
+// DegradeCheck it returns at once.
 func (m *Manager) Probe(ctx context.Context) {
 	if m.degrade == nil {
 		return
@@ -105,7 +104,7 @@ func (m *Manager) Probe(ctx context.Context) {
 			return
 		case <-ticker.C:
 		}
-		m.degrade.heard(ctx, m.probe(ctx))
+		m.degrade.record(ctx, m.probe(ctx))
 	}
 }
 

@@ -10,37 +10,35 @@ import (
 // Errors of a transaction manager. Match them with errors.Is; one error may
 // match several.
 var (
-	// ErrTimedOut: the transaction outlived its time-out and is rolled back.
+	// ErrTimedOut means that the transaction outlived its time-out and is rolled back.
 	ErrTimedOut = errors.New("the global transaction timed out")
-	// ErrRolledBack: commit was asked for, but rollback had been decided.
+	// ErrRolledBack means that commit was asked for, but rollback had been decided.
 	ErrRolledBack = errors.New("the global transaction is rolled back")
-	// ErrRollbackOnly: a participant ruled commit out, so the transaction was
-	// rolled back. The participant's reason is wrapped as well.
+	// ErrRollbackOnly means that a participant prevented the commit, so the transaction was rolled back. The
+	// participant's reason is wrapped as well.
 	ErrRollbackOnly = errors.New("a participant allows only rollback")
-	// ErrHeuristic: the transaction did not end as decided, in whole or in
-	// part: a branch failed for good in phase two, or an operator stopped it.
-	// Somebody has to look at it: see qiao tx show, or the coordinator's console.
+	// ErrHeuristic means that the transaction did not end as decided, in whole or in part: a branch failed
+	// permanently in phase two, or an operator stopped it. It needs an operator: see qiao tx show, or the
+	// coordinator's console.
 	ErrHeuristic = errors.New("the global transaction did not end as decided")
-	// ErrNotFound: the coordinator does not know the transaction, or no longer.
+	// ErrNotFound means that the coordinator does not know the transaction, or no longer.
 	ErrNotFound = errors.New("the coordinator does not know the global transaction")
-	// ErrOutcomeUnknown: whether the transaction commits or rolls back could not
-	// be learned. Manager.Wait may tell later. Do not run it again before.
+	// ErrOutcomeUnknown means that the transaction may have committed or rolled back. Do not run it again until
+	// Manager.Wait has returned its outcome.
 	ErrOutcomeUnknown = errors.New("the outcome of the global transaction is unknown")
-	// ErrUnavailable: no coordinator answered, or its store failed; the error is an *Unavailable.
-	// The error of Run matches it only if the transaction has certainly not committed.
+	// ErrUnavailable means that no coordinator answered, or its store failed; the error is an *Unavailable. The error
+	// of Run matches it only if the transaction has certainly not committed.
 	ErrUnavailable = protocol.ErrUnavailable
-	// ErrLockConflict: a participant, in whichever service, wanted a row that another global
-	// transaction has locked. The transaction is rolled back; run it again. Where transactions
-	// waited for each other, the error matches ErrDeadlock, too. They are those of package rm.
+	// ErrLockConflict means that a participant, in whichever service, wanted a row that another global transaction
+	// has locked. The transaction is rolled back; run it again. Where transactions waited for each other, the error
+	// matches ErrDeadlock, too. They are those of package rm.
 	ErrLockConflict = protocol.ErrLockConflict
 	ErrDeadlock     = protocol.ErrDeadlock
-	// ErrPropagation: the Propagation of a Run does not fit what its context
-	// carries. Nothing was run.
+	// ErrPropagation means that the Propagation of a Run does not fit what its context carries. Nothing was run.
 	ErrPropagation = errors.New("the propagation forbids it")
-	// ErrProtected: the Guard let no transaction begin. Nothing was run; it may
-	// be tried again later.
+	// ErrProtected means that the Guard let no transaction begin. Nothing was run; it may be tried again later.
 	ErrProtected = errors.New("refused by the guard of global transactions")
-	// ErrRefused: the coordinator refused the request for another reason.
+	// ErrRefused means that the coordinator refused the request for another reason.
 	ErrRefused = errors.New("the coordinator refused")
 )
 
@@ -49,8 +47,7 @@ var (
 // are one type.
 type Unavailable = protocol.Unavailable
 
-// Outcome is the error of a transaction that ended, or stands, otherwise than
-// its caller asked for.
+// Outcome is the error of a transaction whose status is not the one that its caller requested.
 type Outcome struct {
 	XID string
 	// Asked is "commit" or "rollback".

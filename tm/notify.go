@@ -12,13 +12,13 @@ import (
 func (m *Manager) notify(hooks []Hook, step string, pick func(Hook) func()) {
 	for _, h := range hooks {
 		if call := pick(h); call != nil {
-			m.protect(step, call)
+			m.callHook(step, call)
 		}
 	}
 }
 
-// protect runs code of the application that must not end what it watches.
-func (m *Manager) protect(step string, call func()) {
+// callHook runs a callback of the application, whose panic must not affect the transaction.
+func (m *Manager) callHook(step string, call func()) {
 	defer func() {
 		if v := recover(); v != nil {
 			m.log.Error("a hook of global transactions panicked; the transaction continues",
@@ -38,7 +38,7 @@ func bind(ctx context.Context, fn func(context.Context, Info), t Info) func() {
 
 func (m *Manager) failed(ctx context.Context, kind FailureKind, t Info, err error) {
 	if m.cfg.OnFailure != nil {
-		m.protect("failure", func() { m.cfg.OnFailure(ctx, Failure{Kind: kind, Info: t, Err: err}) })
+		m.callHook("failure", func() { m.cfg.OnFailure(ctx, Failure{Kind: kind, Info: t, Err: err}) })
 	}
 }
 
@@ -66,7 +66,7 @@ func (t *Tx) without(ctx context.Context) context.Context {
 }
 
 func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
-	if t.completed.Load() && t.doom.Load() != nil {
+	if t.completed.Load() && t.rollbackOnly.Load() != nil {
 		return // a Commit that is repeated, and cannot commit
 	}
 	inside := t.within(ctx)
@@ -81,36 +81,36 @@ func (t *Tx) beforeRollback(ctx context.Context) {
 	t.manager.notify(t.hooksNow(), "before rollback", func(h Hook) func() { return bind(inside, h.BeforeRollback, t.info()) })
 }
 
-// committed tells of the answer to a commit.
+// committed reports the result of a commit to the hooks and the failure handler.
 func (t *Tx) committed(ctx context.Context, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
 		t.manager.failed(ctx, CommitFailed, t.info(), err)
 		return
 	}
-	if !t.told.CompareAndSwap(false, true) {
+	if !t.notified.CompareAndSwap(false, true) {
 		return // a Commit that is repeated
 	}
 	t.manager.notify(t.hooksNow(), "after commit", func(h Hook) func() { return bind(ctx, h.AfterCommit, t.info()) })
 }
 
-// rolledBack tells of the answer to a rollback.
+// rolledBack does the same for a rollback.
 func (t *Tx) rolledBack(ctx context.Context, status protocol.GlobalStatus, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
 		t.manager.failed(ctx, RollbackFailed, t.info(), err)
 		return
 	}
-	if !t.told.CompareAndSwap(false, true) {
+	if !t.notified.CompareAndSwap(false, true) {
 		return
 	}
-	if rollbackGoesOn(status) {
+	if rollbackInProgress(status) {
 		t.manager.failed(ctx, RollingBack, t.info(), nil)
 	}
 	t.manager.notify(t.hooksNow(), "after rollback", func(h Hook) func() { return bind(ctx, h.AfterRollback, t.info()) })
 }
 
-// complete tells of the end, once.
+// complete notifies the hooks and the guard of the end, once.
 func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return
@@ -122,10 +122,10 @@ func (t *Tx) complete(ctx context.Context, err error) {
 		}
 		return func() { h.AfterCompletion(ctx, t.info(), err) }
 	})
-	t.manager.protect("guard", func() { t.exit(err) })
+	t.manager.callHook("guard", func() { t.exit(err) })
 }
 
-func rollbackGoesOn(s protocol.GlobalStatus) bool {
+func rollbackInProgress(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusRollbacking, protocol.StatusRollbackRetrying,
 		protocol.StatusTimeoutRollbacking, protocol.StatusTimeoutRollbackRetrying:

@@ -36,7 +36,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	}
 	failures, unfinished := t.work.Seal(ctx, t.deadline())
 	if failures.Write != nil {
-		t.doom.CompareAndSwap(nil, &failures.Write)
+		t.rollbackOnly.CompareAndSwap(nil, &failures.Write)
 	}
 	if unfinished != nil {
 		return errors.Join(t.whyNotCommit(ctx), unfinished)
@@ -57,14 +57,14 @@ func (t *Tx) unprepare() {
 }
 
 func (t *Tx) whyNotCommit(ctx context.Context) error {
-	if doom := t.doom.Load(); doom != nil {
+	if doom := t.rollbackOnly.Load(); doom != nil {
 		return fmt.Errorf("%s is rolled back: %w: %w", t.xid, ErrRollbackOnly, *doom)
 	}
 	if t.expired() {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
 	}
 	if err := whyEnded(ctx); err != nil {
-		t.doom.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
+		t.rollbackOnly.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
 		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
 	}
 	return nil

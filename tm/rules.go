@@ -2,15 +2,15 @@ package tm
 
 import "errors"
 
-// ErrorRule picks errors, those that it returns true for.
+// ErrorRule reports whether an error matches. See Options.RollbackFor.
 type ErrorRule func(err error) bool
 
-// Is picks the errors that errors.Is finds target in.
+// Is returns a rule that matches as errors.Is does with target.
 func Is(target error) ErrorRule {
 	return func(err error) bool { return errors.Is(err, target) }
 }
 
-// As picks the errors that errors.As finds an E in.
+// As returns a rule that matches the errors in which errors.As finds an E.
 func As[E error]() ErrorRule {
 	return func(err error) bool {
 		var found E
@@ -18,12 +18,12 @@ func As[E error]() ErrorRule {
 	}
 }
 
-// rollsBack tells whether fn's error rolls back.
+// rollsBack reports whether fn's error rolls back.
 func (o Options) rollsBack(err error) bool {
-	return picks(o.RollbackFor, err) || len(o.RollbackFor) == 0 && !picks(o.NoRollbackFor, err)
+	return matchesAny(o.RollbackFor, err) || len(o.RollbackFor) == 0 && !matchesAny(o.NoRollbackFor, err)
 }
 
-func picks(rules []ErrorRule, err error) bool {
+func matchesAny(rules []ErrorRule, err error) bool {
 	for _, rule := range rules {
 		if rule(err) {
 			return true

@@ -121,7 +121,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	if end, ok := ctx.Deadline(); ok {
 		longest = max(time.Until(end.Add(afterDeadline)), afterDeadline)
 	}
-	tx, err := m.beginFor(ctx, opts, longest)
+	tx, err := m.beginCapped(ctx, opts, longest)
 	if err != nil {
 		return err
 	}
@@ -137,9 +137,9 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	}()
 	bound, cancel := tx.Bind(ctx)
 	defer cancel()
-	inside := &watched{Context: bound}
+	inside := &usageTracker{Context: bound}
 	err = fn(inside)
-	if err == nil && !inside.asked.Load() {
+	if err == nil && !inside.used.Load() {
 		m.unused.Do(func() {
 			m.log.WarnContext(ctx, "nothing took part in a global transaction: pass the context of its function to every statement and call, and open its databases with datasource.Open",
 				"name", opts.Name, "xid", tx.XID())
@@ -150,17 +150,17 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	return err
 }
 
-// watched notes whether anybody asks for the transaction, as databases, actions and calls do. A function that passes another
-// context on, by mistake, changes data outside of the transaction and sees no error.
-type watched struct {
+// usageTracker records whether anything reads the transaction from the context, as databases, actions and calls do. A
+// function that passes another context on by mistake changes data outside of the transaction, and sees no error.
+type usageTracker struct {
 	context.Context
-	asked atomic.Bool
+	used atomic.Bool
 }
 
 // Value implements context.Context.
-func (w *watched) Value(key any) any {
+func (w *usageTracker) Value(key any) any {
 	if key == xid.ContextKey {
-		w.asked.Store(true)
+		w.used.Store(true)
 	}
 	return w.Context.Value(key)
 }
@@ -169,20 +169,20 @@ func (w *watched) Value(key any) any {
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	if err == nil {
 		undone := t.commit(ctx)
-		if stays(undone) {
-			return notAgain(undone)
+		if mayHaveCommitted(undone) {
+			return nonRetryable(undone)
 		}
 		return undone
 	}
 	if t.expired() {
 		err = errors.Join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
 	} else if !opts.rollsBack(err) {
-		spared := picks(opts.NoRollbackFor, err) // so the program knows that it commits
+		spared := matchesAny(opts.NoRollbackFor, err) // so the program knows that it commits
 		undone := t.commit(ctx)
-		if stays(undone) {
-			undone = notAgain(undone)
+		if mayHaveCommitted(undone) {
+			undone = nonRetryable(undone)
 			if !spared {
-				err = notAgain(err)
+				err = nonRetryable(err)
 			}
 		}
 		if undone != nil {
@@ -194,11 +194,11 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	undone := t.rollback(ctx)
 	var conflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
 	if errors.As(err, &conflict) && conflict.HeldBy(t.XID()) {
-		err = notAgain(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call", err))
+		err = nonRetryable(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call", err))
 	}
 	switch {
 	case errors.As(undone, new(*Outcome)):
-		err = notAgain(err)
+		err = nonRetryable(err)
 	case t.conflict != nil && !errors.Is(err, ErrLockConflict): // another service met it, whose answer does not tell
 		err = errors.Join(err, t.conflict)
 	}
@@ -208,41 +208,41 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	return err
 }
 
-// stays tells whether changes may stay after a commit that returned err.
-func stays(err error) bool {
+// mayHaveCommitted reports whether changes may persist after a commit that returned err.
+func mayHaveCommitted(err error) bool {
 	return err == nil || errors.Is(err, ErrOutcomeUnknown) || errors.Is(err, ErrHeuristic)
 }
 
-// again are the errors after which callers run a transaction again.
-var again = []error{ErrUnavailable, ErrLockConflict, ErrDeadlock}
+// retryableErrors are those after which callers run a transaction again.
+var retryableErrors = []error{ErrUnavailable, ErrLockConflict, ErrDeadlock}
 
-// notAgain returns an error of a Run whose changes may stay, so that nobody runs it again because of this error: that would do its work
-// twice. (Tx.Commit, which may be repeated, returns the error itself.)
-func notAgain(err error) error {
-	if slices.ContainsFunc(again, func(e error) bool { return errors.Is(err, e) }) {
-		return final{err}
+// nonRetryable wraps the error of a Run whose changes may persist, so that callers do not retry and do its work
+// twice. (Tx.Commit, which is safe to retry, returns the error itself.)
+func nonRetryable(err error) error {
+	if slices.ContainsFunc(retryableErrors, func(e error) bool { return errors.Is(err, e) }) {
+		return nonRetryableError{err}
 	}
 	return err
 }
 
-// final matches what the error in it matches, but for those of again.
-type final struct{ error }
+// nonRetryableError matches what its error matches, except retryableErrors.
+type nonRetryableError struct{ error }
 
-func (f final) Is(target error) bool {
-	return !slices.Contains(again, target) && errors.Is(f.error, target)
+func (f nonRetryableError) Is(target error) bool {
+	return !slices.Contains(retryableErrors, target) && errors.Is(f.error, target)
 }
-func (f final) As(target any) bool { return errors.As(f.error, target) }
+func (f nonRetryableError) As(target any) bool { return errors.As(f.error, target) }
 
-// nest runs fn inside the transaction of ctx and rules its commit out if fn
-// panics, or returns an error that rolls back.
+// nest runs fn inside the transaction of ctx and prevents its commit if fn panics, or returns an error that rolls
+// back.
 func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Context) error) (err error) {
 	returned := false
 	defer func() {
 		switch {
 		case !returned:
-			_ = m.ruleOutCommit(ctx, errors.New("a nested part panicked"))
+			_ = m.preventCommit(ctx, errors.New("a nested part panicked"))
 		case err != nil && (m.cfg.NestedIgnoresRules || opts.rollsBack(err)):
-			err = errors.Join(err, m.ruleOutCommit(ctx, err))
+			err = errors.Join(err, m.preventCommit(ctx, err))
 		case err != nil:
 			m.nestedRules.Do(func() {
 				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+
@@ -256,9 +256,9 @@ func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Co
 	return err
 }
 
-// ruleOutCommit marks the transaction of ctx where it was begun. A mark cannot
-// travel to another process, so such a transaction is rolled back at once.
-func (m *Manager) ruleOutCommit(ctx context.Context, cause error) error {
+// preventCommit marks the transaction of ctx rollback-only where it was begun. A mark cannot travel to another
+// process, so such a transaction is rolled back at once.
+func (m *Manager) preventCommit(ctx context.Context, cause error) error {
 	if SetRollbackOnly(ctx, cause) {
 		return nil
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Suspended is a global transaction that was left, to go on with later.
+// Suspended is a global transaction that can be resumed later.
 type Suspended struct {
 	xid, branchType string
 	tx              *Tx

@@ -20,17 +20,15 @@ import (
 // DefaultTimeout is the time-out of a transaction that names none.
 const DefaultTimeout = 60 * time.Second
 
-// rollbackWait bounds how long telling the coordinator of a rollback may
-// outlive the caller's context. What is not told then, the coordinator's
-// time-out brings about.
+// rollbackWait bounds how long a rollback request may outlive the caller's context. After that, the coordinator's
+// time-out rolls back.
 const rollbackWait = 10 * time.Second
 
-// Coordinator is what a transaction manager asks of the transaction
-// coordinator. client implements it over the wire.
+// Coordinator is a transaction manager's interface to the transaction coordinator. client implements it over the
+// wire.
 //
-// Each method waits for a coordinator as long as ctx allows and repeats the
-// request itself where that is safe. Errors are or wrap *Unavailable,
-// ErrRefused, ErrNotFound.
+// Each method waits for a coordinator as long as ctx allows and retries the request itself where that is safe. Errors
+// are or wrap *Unavailable, ErrRefused, ErrNotFound.
 type Coordinator interface {
 	// Begin starts a transaction that the coordinator rolls back by itself
 	// after timeout, and returns its XID.
@@ -44,14 +42,14 @@ type Coordinator interface {
 	Status(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 }
 
-// ConflictTeller is implemented by Coordinators that know which locks the participants met.
+// ConflictTeller is implemented by Coordinators that report the participants' lock conflicts.
 type ConflictTeller interface {
 	// RollbackTelling is Coordinator.Rollback. conflict wraps ErrLockConflict if the last row that a
 	// participant wanted was locked by another transaction.
 	RollbackTelling(ctx context.Context, xid string) (status protocol.GlobalStatus, conflict, err error)
 }
 
-// Manager begins and decides global transactions. It may be used concurrently.
+// Manager begins and decides global transactions. It is safe for concurrent use.
 type Manager struct {
 	coordinator Coordinator
 	cfg         Config
@@ -64,7 +62,7 @@ type Manager struct {
 	shutdown    atomic.Pointer[error] // the cause that Shutdown was given
 }
 
-// New returns a Manager on c that does nothing beside.
+// New returns a Manager on c with the default Config. Most programs use client.Client.TM instead.
 func New(c Coordinator) *Manager { return NewManager(c, Config{}) }
 
 // NewManager returns a Manager on c.
@@ -91,13 +89,12 @@ type Options struct {
 	Timeout time.Duration
 	// Propagation says what Run does inside another transaction.
 	Propagation Propagation
-	// RollbackFor, when not empty, names the errors of Run's function that roll
-	// back: all others commit. NoRollbackFor names errors that commit. An error
-	// that both pick rolls back, and so do panics and what lasts too long. Run
-	// returns the function's error in any case. (In Java, a transaction that has
-	// noRollbackFor alone commits on every exception; here the others roll back.)
+	// RollbackFor, when not empty, names the errors of Run's function that roll back: all others commit.
+	// NoRollbackFor names errors that commit. An error that both match rolls back, and so do panics and time-outs.
+	// Run returns the function's error in any case. (In Java, a transaction that has noRollbackFor alone commits on
+	// every exception; here the others roll back.)
 	RollbackFor, NoRollbackFor []ErrorRule
-	// Hooks are told of this transaction, after those of the Manager.
+	// Hooks are called for this transaction, after those of the Manager.
 	Hooks []Hook
 }
 
@@ -110,15 +107,13 @@ type Tx struct {
 	timeout time.Duration
 	// started lies before the coordinator's own start, so that a deadline seen
 	// here is never later than the coordinator's.
-	started time.Time
-	doom    atomic.Pointer[error]
-	// asked: a request to commit may have been carried out, so that only the
-	// coordinator can tell how the transaction ends.
-	asked atomic.Bool
-	// told: hooks have been told of the decision; completed: they and the guard of
-	// the end.
-	told, completed atomic.Bool
-	exit            func(error) // the guard's
+	started      time.Time
+	rollbackOnly atomic.Pointer[error]
+	// commitSent: a commit request may have been executed, so only the coordinator knows the outcome.
+	commitSent atomic.Bool
+	// notified: the hooks know the decision. completed: they and the guard know of the end.
+	notified, completed atomic.Bool
+	exit                func(error) // the guard's
 	// conflict is the lock that a participant did not get, as the answer to the rollback says.
 	conflict error
 	// slow: the function of Run failed because something in it did not answer in time.
@@ -142,7 +137,7 @@ type Tx struct {
 // must Commit or Rollback it. A failed Begin leaves nothing behind that a
 // time-out would not end, so it may be retried.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
-	t, err := m.beginFor(ctx, opts, math.MaxInt64)
+	t, err := m.beginCapped(ctx, opts, math.MaxInt64)
 	if err != nil {
 		return nil, err
 	}
@@ -153,8 +148,8 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 	return t, nil
 }
 
-// beginFor is Begin for a transaction that nobody can commit after a time.
-func (m *Manager) beginFor(ctx context.Context, opts Options, longest time.Duration) (*Tx, error) {
+// beginCapped is Begin with an upper limit on the time-out, for a transaction that nobody can commit later.
+func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
 		timeout = time.Duration(m.timeout.Load())
@@ -188,7 +183,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
 	t.started = time.Now()
 	x, err := m.coordinator.Begin(ctx, t.name, t.timeout)
-	m.degrade.heard(ctx, err)
+	m.degrade.record(ctx, err)
 	if err != nil {
 		return err
 	}
@@ -199,8 +194,8 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	return nil
 }
 
-// Status asks the coordinator how transaction x stands. StatusFinished means
-// that the coordinator does not know it, or no longer.
+// Status returns the coordinator's status of transaction x. StatusFinished means that the coordinator does not know
+// it, or no longer.
 func (m *Manager) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	status, err := m.coordinator.Status(ctx, x)
 	if err != nil {
@@ -233,10 +228,9 @@ func launcher(ctx context.Context) *Tx {
 	return t
 }
 
-// SetRollbackOnly rules out the commit of the transaction that ctx carries:
-// its Commit rolls back and returns an error that wraps ErrRollbackOnly and
-// cause. It returns false, and has no effect, when this process did not begin
-// that transaction, when its commit has been requested, and when it has ended.
+// SetRollbackOnly prevents the commit of the transaction that ctx carries: its Commit rolls back and returns an error
+// that wraps ErrRollbackOnly and cause. It returns false, and has no effect, when this process did not begin that
+// transaction, when its commit has been requested, and when it has ended.
 func SetRollbackOnly(ctx context.Context, cause error) bool {
 	t := launcher(ctx)
 	return t != nil && t.setRollbackOnly(cause)
@@ -246,19 +240,17 @@ func (t *Tx) setRollbackOnly(cause error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.decided {
-		t.doom.CompareAndSwap(nil, &cause)
+		t.rollbackOnly.CompareAndSwap(nil, &cause)
 	}
 	return !t.decided
 }
 
-// Commit commits the transaction; nil means that the coordinator has decided
-// so, though branches may still be carrying it out. It rolls back instead, and
-// returns why, when the time-out has passed (ErrTimedOut), when a participant
-// ruled commit out (ErrRollbackOnly) or when ctx has ended. Other errors are an
-// *Outcome or those of Coordinator; they wrap ErrOutcomeUnknown unless the
-// request certainly was not carried out, in which case the time-out rolls back.
-// Commit may be repeated: once a request may have been carried out, it only asks
-// how the transaction ends.
+// Commit commits the transaction; nil means that the coordinator has decided so, though branches may still be
+// carrying it out. It rolls back instead, and returns why, when the time-out has passed (ErrTimedOut), when a
+// participant prevented the commit (ErrRollbackOnly) or when ctx has ended. Other errors are an *Outcome or those of
+// Coordinator; they wrap ErrOutcomeUnknown unless the request certainly was not carried out, in which case the
+// time-out rolls back. Commit is safe to retry: once a request may have been carried out, it only asks how the
+// transaction ends.
 //
 // Commit first waits for work that other goroutines have under way, as Run does.
 func (t *Tx) Commit(ctx context.Context) error {
@@ -269,17 +261,17 @@ func (t *Tx) Commit(ctx context.Context) error {
 	return err
 }
 
-// commit is Commit but for the end, which it does not tell of.
+// commit is Commit without the completion hooks.
 func (t *Tx) commit(ctx context.Context) error {
-	if !t.asked.Load() {
+	if !t.commitSent.Load() {
 		if err := t.prepare(ctx); err != nil {
 			err = errors.Join(err, t.rollback(ctx))
 			t.committed(ctx, err)
 			return err
 		}
 	}
-	err := t.ask(ctx)
-	if !t.asked.Load() && errors.Is(err, ErrUnavailable) {
+	err := t.requestCommit(ctx)
+	if !t.commitSent.Load() && errors.Is(err, ErrUnavailable) {
 		t.unprepare()
 	} else {
 		t.end()
@@ -288,23 +280,23 @@ func (t *Tx) commit(ctx context.Context) error {
 	return err
 }
 
-func (t *Tx) ask(ctx context.Context) error {
+func (t *Tx) requestCommit(ctx context.Context) error {
 	status, err := t.manager.coordinator.Commit(ctx, t.xid)
-	t.manager.degrade.heard(ctx, err)
+	t.manager.degrade.record(ctx, err)
 	switch unknown := err == nil && status == protocol.StatusFinished; {
-	case unknown && !t.asked.Load():
+	case unknown && !t.commitSent.Load():
 		return commitOutcome(t.xid, status)
 	case unknown || errors.Is(err, ErrNotFound):
-		t.asked.Store(true)
+		t.commitSent.Store(true)
 		return forgotten(t.xid)
 	case err == nil:
-		t.asked.Store(true)
+		t.commitSent.Store(true)
 		return commitOutcome(t.xid, status)
 	}
 	if !certainlyNotCommitted(err) {
-		t.asked.Store(true)
+		t.commitSent.Store(true)
 	}
-	if t.asked.Load() {
+	if t.commitSent.Load() {
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return fmt.Errorf("commit of %s: %w", t.xid, err)
@@ -330,25 +322,23 @@ func whyEnded(ctx context.Context) error {
 
 func (t *Tx) expired() bool { return time.Since(t.started) >= t.timeout }
 
-// Rollback rolls the transaction back. It does so even when ctx has ended, and
-// takes at most 10 s after that. An error is an *Outcome or one of Coordinator's; a
-// coordinator that did not hear it rolls back when the time-out passes.
-// Rollback may be repeated. After a Commit it may come too late: the error then
-// wraps ErrHeuristic, or ErrOutcomeUnknown if the coordinator has forgotten the
-// transaction.
+// Rollback rolls the transaction back. It does so even when ctx has ended, and takes at most 10 s after that. An
+// error is an *Outcome or one of Coordinator's; a coordinator that did not receive the request rolls back when the
+// time-out passes. Rollback is safe to retry. After a Commit it may come too late: the error then wraps ErrHeuristic,
+// or ErrOutcomeUnknown if the coordinator has forgotten the transaction.
 func (t *Tx) Rollback(ctx context.Context) error {
 	err := t.rollback(ctx)
 	t.complete(ctx, err)
 	return err
 }
 
-// rollback is Rollback but for the end, which it does not tell of.
+// rollback is Rollback without the completion hooks.
 func (t *Tx) rollback(ctx context.Context) error {
 	t.beforeRollback(ctx)
 	if t.slow || t.expired() || gaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)
 	}
-	status, conflict, err := rollback(ctx, t.manager.coordinator, t.xid, t.asked.Load())
+	status, conflict, err := rollback(ctx, t.manager.coordinator, t.xid, t.commitSent.Load())
 	t.conflict = conflict
 	t.end()
 	t.rolledBack(ctx, status, err)
@@ -357,27 +347,29 @@ func (t *Tx) rollback(ctx context.Context) error {
 
 type slowKey struct{}
 
-// TookTooLong tells a Coordinator that it is asked for a rollback because the transaction took too long: for its time-out, for its
-// caller, or because something in it did not answer in time. The coordinator's operator wants to know of these.
+// TookTooLong reports, in Coordinator.Rollback, whether the cause is slowness: the transaction timed out, its caller
+// stopped waiting, or a call in it did. The coordinator shows such rollbacks to its operator.
 func TookTooLong(ctx context.Context) bool { return ctx.Value(slowKey{}) != nil }
 
-// patience is how long a caller waits at least who ends its context because it has to wait. Programs end others for other reasons.
-const patience = time.Second
+// minSlowCancel is the age from which a cancelled transaction counts as too slow for its caller. Earlier
+// cancellations have other reasons.
+const minSlowCancel = time.Second
 
-// gaveUp tells whether the caller of a transaction did not wait for its end.
+// gaveUp reports whether the caller of a transaction did not wait for its end.
 func gaveUp(ctx context.Context, started time.Time) bool {
-	return errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() != nil && time.Since(started) >= patience
+	return errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() != nil && time.Since(started) >= minSlowCancel
 }
 
-// isSlow tells whether an error says that something did not answer in time. Whoever waits for a row lock is counted elsewhere.
+// isSlow reports whether an error says that something did not answer in time. Whoever waits for a row lock is counted
+// elsewhere.
 func isSlow(err error) bool {
 	var late interface{ Timeout() bool }
 	return (errors.Is(err, context.DeadlineExceeded) || errors.As(err, &late) && late.Timeout()) && !errors.Is(err, ErrLockConflict)
 }
 
-// rollback rolls x back; asked is as in Tx.
+// rollback rolls x back; asked is Tx.commitSent.
 func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status protocol.GlobalStatus, conflict, err error) {
-	ctx, cancel := outliving(ctx)
+	ctx, cancel := withGracePeriod(ctx)
 	defer cancel()
 	if teller, ok := c.(ConflictTeller); ok {
 		status, conflict, err = teller.RollbackTelling(ctx, x)
@@ -390,8 +382,8 @@ func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status 
 	return status, conflict, rollbackOutcome(x, status, asked)
 }
 
-// outliving returns a context that ends rollbackWait after ctx, or rollbackWait from now if ctx has ended.
-func outliving(ctx context.Context) (context.Context, context.CancelFunc) {
+// withGracePeriod returns a context that ends rollbackWait after ctx, or rollbackWait from now if ctx has ended.
+func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() != nil { // the coordinator's client divides a time that it knows
 		return context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
 	}

@@ -9,18 +9,16 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// firstLook and lastLook are how long Wait waits between two questions.
+// firstPoll and maxPoll bound the back-off between the status queries of Wait.
 const (
-	firstLook = 20 * time.Millisecond
-	lastLook  = 2 * time.Second
+	firstPoll = 20 * time.Millisecond
+	maxPoll   = 2 * time.Second
 )
 
-// Wait asks how transaction x stands until nothing more happens to it by itself,
-// and returns its last status: Committed, Rollbacked, TimeoutRollbacked, a …Failed
-// one that an operator has to look at, or Finished when the coordinator does not
-// know it, or no longer. It is for callers to whom a commit that is decided is
-// not enough, and after ErrOutcomeUnknown. When ctx ends first, the status is the
-// last one heard, with an error that wraps ctx's.
+// Wait polls transaction x until its status is final, and returns that status: Committed, Rollbacked,
+// TimeoutRollbacked, a …Failed one that an operator has to look at, or Finished when the coordinator does not know
+// it, or no longer. It is for callers to whom a commit that is decided is not enough, and after ErrOutcomeUnknown.
+// When ctx ends first, the status is the last one received, with an error that wraps ctx's.
 func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, error) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -35,16 +33,15 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 		if err != nil {
 			return last, err
 		}
-		if last = status; settled(status) {
+		if last = status; isFinal(status) {
 			return status, nil
 		}
-		timer.Reset(backoff.Delay(attempt, firstLook, lastLook))
+		timer.Reset(backoff.Delay(attempt, firstPoll, maxPoll))
 	}
 }
 
-// Ended tells whether nothing can happen to transaction x any more, so that what
-// was kept for its end may go: it is committed or rolled back on every branch, or
-// the coordinator does not know it, or no longer. A transaction that waits for an
+// Ended reports whether transaction x is over, so that data kept for its phase two may be deleted: it is committed or
+// rolled back on every branch, or the coordinator does not know it, or no longer. A transaction that waits for an
 // operator has not ended.
 func (m *Manager) Ended(ctx context.Context, x string) (bool, error) {
 	switch status, err := m.Status(ctx, x); status {
@@ -55,8 +52,8 @@ func (m *Manager) Ended(ctx context.Context, x string) (bool, error) {
 	}
 }
 
-// settled tells whether a status stays.
-func settled(s protocol.GlobalStatus) bool {
+// isFinal reports whether a status no longer changes by itself.
+func isFinal(s protocol.GlobalStatus) bool {
 	switch s {
 	case protocol.StatusBegin, protocol.StatusCommitting, protocol.StatusCommitRetrying,
 		protocol.StatusAsyncCommitting, protocol.StatusRollbacking, protocol.StatusRollbackRetrying,

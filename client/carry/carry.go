@@ -16,10 +16,9 @@
 //     not call the handler: answer that the request is invalid (HTTP 400, gRPC
 //     INVALID_ARGUMENT), with the error's text.
 //
-// The context that the handler gets is the call's own, so nothing is to be
-// restored afterwards, whichever goroutine serves the next call. A stream's
-// context is judged once, before its first message, and holds until it ends.
-// docs/propagation.md is the whole story.
+// The context that the handler gets is the call's own, so nothing is to be restored afterwards, whichever goroutine
+// serves the next call. A stream's context is checked once, before its first message, and holds until it ends. See
+// docs/propagation.md.
 package carry
 
 import (
@@ -37,14 +36,13 @@ import (
 // legacyKey is read as well: dubbo-go's own filter and seata-go write it.
 const legacyKey = "SEATA_XID"
 
-// What may be wrong with what a call brought. Repeating the call as it is never
-// helps.
+// Errors of Policy.Join. Retrying the same call never helps.
 var (
-	// ErrMalformed: it is no XID, or no string.
+	// ErrMalformed means that the received value is not an XID, or not a string.
 	ErrMalformed = xid.ErrMalformed
-	// ErrAmbiguous: it names more than one transaction.
+	// ErrAmbiguous means that the call names more than one transaction.
 	ErrAmbiguous = errors.New("more than one transaction")
-	// ErrForeign: the transaction is another coordinator's than Policy allows.
+	// ErrForeign means that Policy does not allow the transaction's coordinator.
 	ErrForeign = errors.New("a transaction of a foreign coordinator")
 )
 
@@ -98,33 +96,30 @@ func Replace(ctx context.Context, header map[string][]string) [][2]string {
 	return pairs
 }
 
-// IsKey tells whether a value under key, in any letter case, belongs to what a
-// call carries.
+// IsKey reports whether a value under key, in any letter case, belongs to what a call carries.
 func IsKey(key string) bool { return isXIDKey(key) || strings.EqualFold(key, xid.KeyBranchType) }
 
 func isXIDKey(key string) bool {
 	return strings.EqualFold(key, xid.Key) || strings.EqualFold(key, legacyKey)
 }
 
-// Policy says how what was received is treated. The zero value joins the
-// transactions of every coordinator and refuses what cannot be joined. An XID is
-// believed: let only callers in who may take part in transactions.
+// Policy selects the received transactions that a service joins. The zero value joins those of every coordinator, and
+// refuses a call that cannot join. An XID is trusted: admit only callers who may take part in transactions.
 type Policy struct {
 	// Coordinators are the addresses, host:port, as the coordinators advertise
 	// them, whose transactions may be joined. Those of others are foreign. Empty
 	// means any.
 	Coordinators []string
-	// IgnoreMalformed: a call whose XID is malformed, ambiguous or foreign is
-	// handled outside of any transaction. Otherwise it is refused, because the
-	// caller believes that its work is part of one.
+	// IgnoreMalformed handles a call whose XID is malformed, ambiguous or foreign outside of any transaction.
+	// Otherwise it is refused, because the caller believes that its work is part of one.
 	IgnoreMalformed bool
 }
 
-// Received gathers what came with one call. The zero value is ready.
+// Received collects the headers of one incoming call. The zero value is ready to use.
 type Received struct {
-	xids  []string
-	types []string
-	odd   error // the first value that is no string, or too long
+	xids      []string
+	types     []string
+	malformed error // the first value that is no string, or too long
 }
 
 // Add notes a key, in any letter case, and its value; keys that are not the
@@ -179,8 +174,8 @@ func (r *Received) reject(key string, value any) {
 }
 
 func (r *Received) refuse(key, what string) {
-	if r.odd == nil {
-		r.odd = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, what)
+	if r.malformed == nil {
+		r.malformed = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, what)
 	}
 }
 
@@ -212,8 +207,8 @@ func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) 
 // call returns the one transaction that was received, if any. The same XID twice,
 // as two interceptors or a gateway may send it, is one transaction.
 func (r *Received) call() (Call, error) {
-	if r.odd != nil {
-		return Call{}, r.odd
+	if r.malformed != nil {
+		return Call{}, r.malformed
 	}
 	if len(r.xids) == 0 {
 		return Call{}, nil

@@ -11,20 +11,20 @@ import (
 	"errors"
 )
 
-// Source is a configuration centre. It may be used concurrently.
+// Source is a configuration centre. It is safe for concurrent use.
 type Source interface {
-	// Read returns all of Seata's settings that the centre has now, by their keys: what stands in its document
-	// (seata.properties), and for other keys what stands under the key itself. None is no error.
+	// Read returns the current settings by key: those of the document (seata.properties), and for other keys the
+	// value stored under the key itself. An empty result is not an error.
 	Read(ctx context.Context) (map[string]string, error)
-	// Watch calls changed whenever Read may have a new answer, until ctx ends, and only then returns. It outlasts
-	// any trouble with the centre, and calls changed after it, as changes may have been missed.
+	// Watch calls changed whenever Read may have a new answer, until ctx ends, and only then returns. It survives
+	// outages of the centre, and calls changed after each, as changes may have been missed.
 	Watch(ctx context.Context, changed func())
 	// String names the centre in logs and errors, without credentials.
 	String() string
 }
 
 // Document is a text in a configuration centre that does not have to hold Seata's settings, such as the rules of
-// Sentinel. What Registry.Centre returns for a document is a Document, too. It may be used concurrently.
+// Sentinel. What Registry.Centre returns for a document is a Document, too. It is safe for concurrent use.
 type Document interface {
 	// Text returns the document as it is now. It is empty if there is none.
 	Text(ctx context.Context) (string, error)
@@ -33,13 +33,13 @@ type Document interface {
 	String() string
 }
 
-// Complete is a Source whose document others may read, too, as that of each registry.
+// Complete is both a Source and a Document, as each registry's centre is.
 type Complete interface {
 	Source
 	Document
 }
 
-// ErrEmpty says that a centre has lost all settings, which more likely happened to it than was meant.
+// ErrEmpty means that a centre has lost all its settings, which is treated as an accident.
 var ErrEmpty = errors.New("the configuration centre has no settings left")
 
 // Prefixes begin the keys that a centre is read for, where it keeps other things beside them. Those with "qiao."

@@ -19,35 +19,35 @@ import (
 )
 
 const (
-	// checkEvery is how often a centre is read that tells of no change: somebody should hear that it is away.
+	// checkEvery is how often a centre is polled without a notification, so that an outage is logged.
 	checkEvery = time.Minute
-	// maxMemory caps the size of the file, in bytes.
-	maxMemory = 1 << 20
+	// maxCacheSize caps the size of the file, in bytes.
+	maxCacheSize = 1 << 20
 )
 
-// Follower keeps the settings of a centre in force. Start and then Run it.
+// Follower applies the settings of a centre as they change. Call Start, then Run.
 type Follower struct {
 	Source Source
-	// Wanted tells by its key whether a setting matters here. The others, which may be secrets of other
-	// programs, are not kept.
+	// Wanted reports whether the setting with this key is needed. The others, which may be secrets of other programs,
+	// are not kept.
 	Wanted func(key string) bool
-	// Take puts settings in force, in place of all that it had before, or says why it cannot: then those stay.
+	// Take applies settings, replacing all earlier ones. If it returns an error, the earlier ones stay.
 	Take func(settings map[string]string) error
-	// Memory is a file for the settings that were in force last, for a start while the centre is away; empty is
-	// none. Run writes it, so that Start leaves nothing behind.
+	// Memory is the path of a cache file for the last applied settings, used to start while the centre is
+	// unreachable. Empty means none. Only Run writes it, so that Start leaves nothing behind.
 	Memory string
 	Logger *slog.Logger
 
-	last    map[string]string // in force
-	trouble string            // that was told
-	stored  map[string]string // is in the file
-	failed  bool              // the file could not be written, which was told
+	last      map[string]string // in force
+	lastError string            // that was told
+	stored    map[string]string // is in the file
+	failed    bool              // the file could not be written, which was told
 }
 
-// Start puts the settings of the centre in force, or those in the file. The error says why there are none.
+// Start applies the settings of the centre, or else those of the cache file. It fails if neither has any.
 func (f *Follower) Start(ctx context.Context) error {
-	old, at, unreadable := f.remembered()
-	err := f.renew(ctx, len(old) > 0)
+	old, at, unreadable := f.loadCache()
+	err := f.refresh(ctx, len(old) > 0)
 	if err == nil {
 		return nil
 	}
@@ -57,12 +57,12 @@ func (f *Follower) Start(ctx context.Context) error {
 	if takeErr := f.Take(old); takeErr != nil {
 		return fmt.Errorf("%w; and the settings that it had last, in %s: %w", err, f.Memory, takeErr)
 	}
-	f.last, f.stored, f.trouble = old, old, err.Error()
+	f.last, f.stored, f.lastError = old, old, err.Error()
 	f.Logger.Warn("starting with the settings that the configuration centre had last", "centre", f.Source.String(), "read", at.Format(time.RFC3339), "error", err)
 	return nil
 }
 
-// Run takes each change until ctx ends.
+// Run applies each change until ctx ends.
 func (f *Follower) Run(ctx context.Context) {
 	changed := make(chan struct{}, 1)
 	var watching sync.WaitGroup
@@ -79,13 +79,13 @@ func (f *Follower) Run(ctx context.Context) {
 	defer check.Stop()
 	for {
 		for attempt := 0; ; attempt++ {
-			err := f.renew(ctx, len(f.last) > 0)
+			err := f.refresh(ctx, len(f.last) > 0)
 			if ctx.Err() != nil {
 				return
 			}
-			f.tell(err)
+			f.logError(err)
 			if err == nil {
-				f.remember()
+				f.saveCache()
 				break
 			}
 			naming.Pause(ctx, attempt)
@@ -99,20 +99,20 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 }
 
-// tell logs trouble once, and its end.
-func (f *Follower) tell(err error) {
+// logError logs an error once, and the recovery from it.
+func (f *Follower) logError(err error) {
 	switch {
-	case err == nil && f.trouble != "":
-		f.trouble = ""
+	case err == nil && f.lastError != "":
+		f.lastError = ""
 		f.Logger.Info("the settings of the configuration centre are in force", "centre", f.Source.String())
-	case err != nil && f.trouble != err.Error():
-		f.trouble = err.Error()
+	case err != nil && f.lastError != err.Error():
+		f.lastError = err.Error()
 		f.Logger.Warn("the settings that the configuration centre had last stay in force", "centre", f.Source.String(), "error", err)
 	}
 }
 
-// renew reads the centre and takes what has changed. A centre that had settings must have some.
-func (f *Follower) renew(ctx context.Context, had bool) error {
+// refresh reads the centre and applies changes. A centre that had settings must not be empty.
+func (f *Follower) refresh(ctx context.Context, had bool) error {
 	all, err := f.Source.Read(ctx)
 	if err != nil {
 		return err
@@ -136,7 +136,7 @@ func (f *Follower) renew(ctx context.Context, had bool) error {
 	return nil
 }
 
-// MemoryFile is a file in the user's cache directory for what belongs to the names; empty if there can be no such
+// MemoryFile returns a path in the user's cache directory that is derived from the names, or "" if there is no such
 // directory.
 func MemoryFile(names ...string) string {
 	directory, err := os.UserCacheDir()
@@ -151,8 +151,8 @@ func MemoryFile(names ...string) string {
 	return filepath.Join(directory, "centre-"+hex.EncodeToString(sum[:8])+".json")
 }
 
-// remember writes the settings in force into the file, if it has others.
-func (f *Follower) remember() {
+// saveCache writes the current settings to the cache file, if they differ.
+func (f *Follower) saveCache() {
 	if f.Memory == "" || f.stored != nil && maps.Equal(f.stored, f.last) {
 		return
 	}
@@ -168,7 +168,7 @@ func (f *Follower) remember() {
 	f.failed = err != nil
 }
 
-func (f *Follower) remembered() (settings map[string]string, at time.Time, err error) {
+func (f *Follower) loadCache() (settings map[string]string, at time.Time, err error) {
 	if f.Memory == "" {
 		return nil, at, nil
 	}
@@ -176,7 +176,7 @@ func (f *Follower) remembered() (settings map[string]string, at time.Time, err e
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, at, nil
 	}
-	if err == nil && info.Size() > maxMemory {
+	if err == nil && info.Size() > maxCacheSize {
 		err = fmt.Errorf("%d bytes are too many", info.Size())
 	}
 	var text []byte

@@ -9,13 +9,13 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// Keeper is a system that keeps texts under names. Each registry whose system is one lends its connection to a
-// configuration centre (In). It may be used concurrently.
+// Keeper is a key-value store. Each registry whose system is one shares its connection with a configuration centre
+// (see In). It is safe for concurrent use.
 type Keeper interface {
 	// Text returns the text under a name. It is empty if there is none.
 	Text(ctx context.Context, name string) (string, error)
-	// Settings returns what stands under Seata's own keys (Prefixes); none where the system has only documents. The error
-	// wraps ErrForbidden if who asks may not read it.
+	// Settings returns the values of Seata's own keys (Prefixes); none where the system has only documents. The error
+	// wraps ErrForbidden if the user may not read them.
 	Settings(ctx context.Context) (map[string]string, error)
 	// Follow is Source.Watch for the text under a name and for what Settings returns.
 	Follow(ctx context.Context, name string, changed func())
@@ -23,7 +23,7 @@ type Keeper interface {
 	Place(name string) string
 }
 
-// ErrForbidden says that a Keeper does not show its settings. That is no trouble if they are in the document.
+// ErrForbidden means that a Keeper denies access to single settings. That is harmless if they are in the document.
 var ErrForbidden = errors.New("no access to the settings beside the document")
 
 // In returns the configuration centre in a Keeper: a document with settings, and a text under each key that the document
@@ -76,7 +76,7 @@ func (k *Centre) Watch(ctx context.Context, changed func()) {
 // Searched is a Keeper that does not list its settings (Settings returns none), but has them under their names.
 type Searched interface {
 	Keeper
-	// Setting returns what stands under a key of Seata. It is empty if there is nothing.
+	// Setting returns the value of a key of Seata. It is empty if there is none.
 	Setting(ctx context.Context, key string) (string, error)
 	// FollowAll is Follow for all names that names returns. It asks for them again after each change.
 	FollowAll(ctx context.Context, names func() []string, changed func())

@@ -93,12 +93,12 @@ func Find(key string) Key {
 	return Key{}
 }
 
-// ForClient tells whether a key may set something in a Go client.
+// ForClient reports whether a key may set something in a Go client.
 func ForClient(key string) bool {
 	return strings.HasPrefix(Plain(key), "service.") || Find(key).Client != ""
 }
 
-// Plain is a key without what its spellings differ in: seata.service.vgroup-mapping is service.vgroupMapping.
+// Plain normalizes the spelling of a key: seata.service.vgroup-mapping is service.vgroupMapping.
 func Plain(key string) string {
 	return strings.NewReplacer("-", "", "_", "").Replace(strings.TrimPrefix(strings.ToLower(key), "seata."))
 }

@@ -71,8 +71,8 @@ func text(s *string) string {
 	return *s
 }
 
-// ErrActionContext: the action context that came with a call of a try does not fit
-// the call. Repeating it does not help.
+// ErrActionContext means that the action context that came with a call of a try does not fit the call. Repeating it
+// does not help.
 var ErrActionContext = errors.New("the call's BusinessActionContext does not fit the call")
 
 // NewActionContext returns the context that a Java provider expects with each of

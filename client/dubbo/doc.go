@@ -10,7 +10,7 @@
 //	cli, err := client.NewClient(client.WithClientFilter(dubbo.ConsumerFilter))
 //	err = srv.RegisterService(handler, server.WithFilter(dubbo.ProviderFilters))
 //
-// The attachments are those of Java Seata's filter (dubbo-filter-seata of the
-// Dubbo project), so Java services join as well. It is a module of its own, since
-// dubbo-go is heavy. docs/dubbo.md has the whole story, with the traps of dubbo-go.
+// The attachments are those of Java Seata's filter (dubbo-filter-seata of the Dubbo project), so Java services join
+// as well. It is a module of its own, since dubbo-go is heavy. docs/dubbo.md has the details and the pitfalls of
+// dubbo-go.
 package dubbo

@@ -19,11 +19,10 @@ const (
 	ProviderFilters = constant.DefaultServiceFilters + "," + ProviderFilter
 )
 
-// Config says how the filters treat what is out of the ordinary. The zero value
-// is the safe one.
+// Config configures the filters. The zero value is the safe one.
 type Config struct {
-	// Policy judges the attachments of calls that a provider receives. A call that
-	// is refused fails with the reason; over triple with INVALID_ARGUMENT.
+	// Policy checks the attachments of calls that a provider receives. A call that is refused fails with the reason;
+	// over triple with INVALID_ARGUMENT.
 	carry.Policy
 	// AllowRetries lets dubbo-go's clusters repeat a call inside a transaction.
 	// Otherwise such a call is sent once and its error is final: dubbo-go's

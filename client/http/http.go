@@ -85,14 +85,13 @@ func (t *Transport) base() nethttp.RoundTripper {
 	return t.Base
 }
 
-// Config says how a Middleware treats what it reads.
+// Config selects the transactions that a Middleware joins.
 type Config = carry.Policy
 
-// Middleware returns a handler that calls next with a context in the transaction
-// of the request's headers, which it reads in any letter case. A request without
-// one reaches next as it is. One that cannot be joined is answered with status 400
-// and the reason, or reaches next outside of any transaction, as cfg says. The XID
-// is believed: let only callers reach next who may take part in transactions.
+// Middleware returns a handler that calls next with a context in the transaction of the request's headers, which it
+// reads in any letter case. A request without one reaches next as it is. One that cannot be joined is answered with
+// status 400 and the reason, or reaches next outside of any transaction, as cfg says. The XID is trusted: let only
+// callers reach next who may take part in transactions.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, err := Join(r, cfg)

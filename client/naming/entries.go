@@ -7,17 +7,17 @@ import (
 	"sync"
 )
 
-// Entries reads what a registry of Seata lists, one host:port in each entry. It may be used concurrently.
+// Entries parses a registry's entries, each one host:port. It is safe for concurrent use.
 type Entries struct {
-	// Logger hears once of each entry that makes no sense, and Of names the registry and the place there.
+	// Logger logs each invalid entry once. Of names the registry and the path in it.
 	Logger *slog.Logger
 	Of     string
 
-	mu  sync.Mutex
-	odd []string // those of the last time
+	mu      sync.Mutex
+	invalid []string // those of the last time
 }
 
-// Addresses returns the nodes in the entries, sorted and each once, without what makes no sense.
+// Addresses returns the valid addresses in the entries, sorted and without duplicates.
 func (e *Entries) Addresses(entries []string) (addresses []string) {
 	var odd []string
 	for _, entry := range entries {
@@ -33,10 +33,10 @@ func (e *Entries) Addresses(entries []string) (addresses []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, entry := range odd {
-		if !slices.Contains(e.odd, entry) {
+		if !slices.Contains(e.invalid, entry) {
 			e.Logger.Warn("ignoring an entry of the registry that is not the host:port of a coordinator", "registry", e.Of, "entry", fmt.Sprintf("%.100q", entry))
 		}
 	}
-	e.odd = odd
+	e.invalid = odd
 	return addresses
 }

@@ -16,9 +16,9 @@ const (
 	lastPause  = 5 * time.Second
 )
 
-// Keep is the loop of an Announcer. It calls list again and again until ctx ends, with growing
-// pauses while that does not succeed. list puts the node on the list, calls listed, and returns when
-// the node is not listed any more, with the reason. state hears of each change, as Announce says.
+// Keep is the retry loop of an Announcer. It calls list until ctx ends, and backs off after failures. list registers
+// the node, calls listed, and returns the reason when the registration is lost. state is called for each change, as
+// Announce specifies.
 func Keep(ctx context.Context, state func(error), list func(ctx context.Context, listed func()) error) {
 	told := "never" // what state heard last
 	tell := func(err error) {
@@ -43,8 +43,8 @@ func Keep(ctx context.Context, state func(error), list func(ctx context.Context,
 	}
 }
 
-// Pause waits before attempt number n (from 0) to reach a registry, each time about twice as long and
-// random, so that nodes and clients do not come back in step; or until ctx ends.
+// Pause backs off before attempt n (from 0) to reach a registry, or waits until ctx ends. The delay doubles, with
+// jitter so that nodes and clients do not retry in step.
 func Pause(ctx context.Context, n int) {
 	d := backoff.Delay(n, firstPause, lastPause)
 	timer := time.NewTimer(d/2 + rand.N(d))

@@ -18,11 +18,10 @@ import (
 	"strings"
 )
 
-// Resolver finds the nodes of the coordinator. It may be called concurrently.
+// Resolver finds the nodes of the coordinator. It is safe for concurrent use.
 type Resolver interface {
-	// Resolve returns the addresses (host:port) of all nodes that there are now,
-	// at least one. The caller keeps using the last answer when it fails. An error
-	// that comes together with addresses says that they are old: they are for a
+	// Resolve returns the addresses (host:port) of all current nodes, at least one. The caller keeps using the last
+	// answer when it fails. An error that comes together with addresses says that they are stale: they are for a
 	// caller that has none.
 	Resolve(ctx context.Context) ([]string, error)
 }
@@ -30,10 +29,9 @@ type Resolver interface {
 // Watcher is a Resolver that notices by itself when its answer changes.
 type Watcher interface {
 	Resolver
-	// Watch calls changed whenever Resolve may have a new answer, until ctx ends,
-	// and only then returns. It outlasts any trouble with the registry, and calls
-	// changed after it, as changes may have been missed. A caller asks Resolve now
-	// and again all the same.
+	// Watch calls changed whenever Resolve may have a new answer, until ctx ends, and only then returns. It survives
+	// outages of the registry, and calls changed after each, as changes may have been missed. Callers should still
+	// poll Resolve.
 	Watch(ctx context.Context, changed func())
 }
 
@@ -61,7 +59,8 @@ type Announcer interface {
 // groups a node serves.
 type Grouped interface {
 	Announcer
-	// ServeGroups says who knows the groups that the node serves, now. It is called before Announce.
+	// ServeGroups sets the function that returns the groups that the node currently serves. It is called before
+	// Announce.
 	ServeGroups(groups func(context.Context) ([]string, error))
 }
 

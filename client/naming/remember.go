@@ -19,8 +19,8 @@ var ErrRemembered = errors.New("the registry does not answer; using the coordina
 // maxRemembered caps the size of the file, in bytes.
 const maxRemembered = 1 << 20
 
-// Remembered is a Resolver that keeps the last answer of another in a file, so
-// that an application can start while the registry is away.
+// Remembered is a Resolver that keeps the last answer of another in a file, so that an application can start while
+// the registry is unreachable.
 type Remembered struct {
 	resolver Resolver
 	path     string

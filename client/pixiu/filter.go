@@ -28,7 +28,7 @@ const Kind = "dgp.filter.http.qiao"
 type Transaction string
 
 const (
-	// None takes a transaction that a request brings away: anybody outside could name one.
+	// None removes a request's transaction, since any outside caller could name one.
 	None Transaction = "none"
 	// Begin does so, too, and begins one, which commits if the service's status is below 400, and is
 	// rolled back otherwise.

@@ -22,12 +22,10 @@
 // decision outlives the sender and any pause of broker or coordinator. It is carried out here for
 // messages of Java processes, too; docs/rocketmq.md says why Java is to be kept from the reverse.
 //
-// A broker that has heard nothing for a while writes the half message anew and asks any
-// producer of the group about the copy, every 30 seconds and 15 times by default. The
-// decision about the original does not end the copy. A broker also asks if it has lost a commit:
-// it acknowledges one before its disk or a replica has it. The two questions look the same, so
-// CheckLocalTransaction answers "commit" once the transaction has decided to commit, at the price
-// of a duplicate, and "drop" only after a decision to roll back. Otherwise it says that it does
-// not know. Such a copy is dropped after the last question, and the original can still be
-// committed after that.
+// A broker that has heard nothing for a while writes the half message anew and asks any producer of the group about
+// the copy, every 30 seconds and 15 times by default. The decision about the original does not end the copy. A broker
+// also asks if it has lost a commit: it acknowledges one before its disk or a replica has it. The two check-backs
+// look the same, so CheckLocalTransaction answers "commit" once the transaction has decided to commit, at the price
+// of a duplicate, and "drop" only after a decision to roll back. Otherwise it says that it does not know. Such a copy
+// is dropped after the last check-back, and the original can still be committed after that.
 package rocketmq

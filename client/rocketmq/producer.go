@@ -50,19 +50,18 @@ type Config struct {
 	Resource string
 	// Options are further ones of RocketMQ's client, such as producer.WithNamespace.
 	Options []producer.Option
-	// Logger gets lost messages, and questions of the broker that could not be answered.
-	// Nil means slog.Default.
+	// Logger gets lost messages, and check-backs of the broker that could not be answered. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// Producer sends messages. It may be used concurrently.
+// Producer sends messages. It is safe for concurrent use.
 type Producer struct {
 	cfg Config
 	tm  *tm.Manager
-	// sender sends, asked answers the broker's questions: RocketMQ's client cannot leave a
-	// half message undecided without an error in its log. They share connections.
+	// sender sends, checker answers the broker's check-backs: RocketMQ's client cannot leave a half message undecided
+	// without an error in its log. They share connections.
 	sender  rocketProducer
-	asked   interface{ Shutdown() error }
+	checker interface{ Shutdown() error }
 	brokers *brokers
 	action  *tcc.Handle[half]
 }
@@ -103,7 +102,7 @@ func (p *Producer) start() error {
 		// RocketMQ's client accepts a host's name only behind this prefix, which it removes before it dials.
 		nameServers = append(nameServers, "http://"+address)
 	}
-	// The broker's questions reach only the first producer with a name of its own.
+	// The broker's check-backs reach only the first producer with a name of its own.
 	shared := []producer.Option{
 		producer.WithNameServer(nameServers), producer.WithInstanceName(rand.Text()),
 		producer.WithCredentials(p.cfg.Credentials),
@@ -126,7 +125,7 @@ func (p *Producer) start() error {
 	if err != nil {
 		return errors.Join(err, asked.Shutdown())
 	}
-	p.sender, p.asked = sender, asked
+	p.sender, p.checker = sender, asked
 	return nil
 }
 
@@ -139,7 +138,7 @@ const closeWait = 5 * time.Second
 func (p *Producer) Close() error {
 	p.brokers.close()
 	done := make(chan error, 1)
-	go func() { done <- errors.Join(p.sender.Shutdown(), p.asked.Shutdown()) }()
+	go func() { done <- errors.Join(p.sender.Shutdown(), p.checker.Shutdown()) }()
 	select {
 	case err := <-done:
 		return err
@@ -233,9 +232,9 @@ type result struct {
 	OffsetMsgID   string                 `json:"offsetMsgId"`
 }
 
-// prepare sends the half message and tells the coordinator how to end it. If this process
-// dies in between, the transaction rolls back, and the broker drops the message after its
-// last question, or when it hears of the rollback.
+// prepare sends the half message and tells the coordinator how to end it. If this process dies in between, the
+// transaction rolls back, and the broker drops the message after its last check-back, or when it hears of the
+// rollback.
 func (p *Producer) prepare(ctx context.Context, h half) error {
 	branch, _ := tcc.BranchFrom(ctx)
 	m := h.message
@@ -280,8 +279,8 @@ func (p *Producer) end(ctx context.Context, h half, decision int) error {
 	return err
 }
 
-// questionWait bounds the question to the coordinator: the broker asks again.
-const questionWait = 3 * time.Second
+// checkBackWait bounds the status query for a check-back, which the broker repeats.
+const checkBackWait = 3 * time.Second
 
 // CheckLocalTransaction answers the broker; RocketMQ's client calls it. The package comment
 // says why a committed transaction's message is committed again.
@@ -290,7 +289,7 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 	if x == "" {
 		return primitive.UnkonwnState
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), questionWait)
+	ctx, cancel := context.WithTimeout(context.Background(), checkBackWait)
 	defer cancel()
 	status, err := p.tm.Status(ctx, x)
 	if err != nil {
@@ -313,7 +312,7 @@ func (p *Producer) CheckLocalTransaction(m *primitive.MessageExt) primitive.Loca
 	return answer
 }
 
-// ExecuteLocalTransaction is never called, as no message is sent by the producer that asks.
+// ExecuteLocalTransaction is never called, as no message is sent by the producer that answers check-backs.
 func (p *Producer) ExecuteLocalTransaction(*primitive.Message) primitive.LocalTransactionState {
 	return primitive.UnkonwnState
 }

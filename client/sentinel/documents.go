@@ -26,11 +26,11 @@ type Documents struct {
 	OpenSergo centre.Document
 }
 
-// Follow returns a follower that keeps the rules of the documents in force, in place of all that the Guard has
-// loaded: call its Start before the first transaction, and then Run in a goroutine, until its context ends.
+// Follow returns a follower that applies the rules of the documents, in place of all that the Guard has loaded: call
+// its Start before the first transaction, and then Run in a goroutine, until its context ends.
 //
-// If a document cannot be read, makes no sense or is gone, all rules stay as they are, and the follower's Logger
-// says so. The document [] takes rules away. Start uses the rules that were in force last if the centre is away.
+// If a document cannot be read, is invalid or is gone, all rules stay as they are, and the follower's Logger says so.
+// The document [] takes rules away. Start uses the rules that were in force last if the centre is unreachable.
 func (g *Guard) Follow(d Documents) *centre.Follower {
 	places := d.places()
 	f := &centre.Follower{

@@ -28,17 +28,17 @@ import (
 // Errors of a refused transaction, which also match tm.ErrProtected. errors.As finds Sentinel's *base.BlockError in
 // them, which has the rule.
 var (
-	// ErrFlow: more transactions begin than a flow rule allows.
+	// ErrFlow means that more transactions begin than a flow rule allows.
 	ErrFlow = errors.New("too many transactions begin")
-	// ErrIsolation: more transactions are open than an isolation rule allows.
+	// ErrIsolation means that more transactions are open than an isolation rule allows.
 	ErrIsolation = errors.New("too many transactions are open")
-	// ErrCircuitBreaker: too many transactions failed or took too long.
+	// ErrCircuitBreaker means that too many transactions failed or took too long.
 	ErrCircuitBreaker = errors.New("the circuit breaker is open")
 )
 
 // Guard is tm.Guard on Sentinel. The zero value is ready, and uses the rules that Sentinel has.
 type Guard struct {
-	// Counts tells whether an error that ended a transaction counts as one for circuit breakers. err is what the
+	// Counts reports whether an error that ended a transaction counts as one for circuit breakers. err is what the
 	// transaction's caller gets: the function's own error, or why there was no commit. Nil counts all of them. A
 	// Tx.Rollback that went well is no error.
 	Counts func(err error) bool

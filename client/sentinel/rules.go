@@ -30,8 +30,8 @@ type Rules struct {
 	CircuitBreaker []circuitbreaker.Rule
 }
 
-// Load puts rules in force, in place of those that this Guard had. If Sentinel could not use one of them, none is,
-// and the error names it. Rules that the program gives to Sentinel itself stay, except for resources that r names.
+// Load applies rules, in place of those that this Guard had. If Sentinel could not use one of them, none is, and the
+// error names it. Rules that the program gives to Sentinel itself stay, except for resources that r names.
 func (g *Guard) Load(r Rules) error {
 	if err := r.check(); err != nil {
 		return err

@@ -51,19 +51,17 @@ type Config struct {
 	// made of the file's path and the id kept in the file.
 	ResourceID string
 
-	// GlobalLocks: work outside of global transactions respects their locks, as with
-	// WithGlobalLocks.
+	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
 	GlobalLocks bool
 
-	// LockWait is how long a statement outside a local transaction waits for
-	// global locks; it holds no local lock meanwhile. Zero: DefaultLockWait.
+	// LockWait is how long an autocommit statement waits for global locks; it holds no local lock meanwhile. Zero:
+	// DefaultLockWait.
 	LockWait time.Duration
 	// HoldWait is how long COMMIT and SELECT … FOR UPDATE of an explicit local
 	// transaction wait for global locks while its local locks are held. SQLite
 	// does not wait there: its lock is the whole file. Zero: DefaultHoldWait.
 	HoldWait time.Duration
-	// LockPoll is the first interval between two looks at a lock; it grows to
-	// ten times as much. Zero: DefaultLockPoll.
+	// LockPoll is the initial interval for polling a lock; it grows to ten times as much. Zero: DefaultLockPoll.
 	LockPoll time.Duration
 	// BusyWait is how long SQLite's write lock is waited for. Zero: DefaultBusyWait.
 	BusyWait time.Duration
@@ -77,14 +75,13 @@ type Config struct {
 	// written: org.apache.seata, or io.seata when Java services before 2.1.0 must
 	// read them. Both are read. Empty: org.apache.seata.
 	JavaPackage string
-	// UndoCompressor packs long undo records: none, zip, gzip, bzip2, lz4,
-	// deflater or zstd. Each is read. Empty: DefaultUndoCompressor.
+	// UndoCompressor compresses long undo records: none, zip, gzip, bzip2, lz4, deflater or zstd. Each is read.
+	// Empty: DefaultUndoCompressor.
 	UndoCompressor string
-	// UndoThreshold is the length above which a record is packed, in bytes.
-	// Zero: DefaultUndoThreshold.
+	// UndoThreshold is the length above which a record is compressed, in bytes. Zero: DefaultUndoThreshold.
 	UndoThreshold int
 
-	// Log receives what no caller can be told. Nil: nothing is logged.
+	// Log receives problems that cannot be returned to a caller. Nil: nothing is logged.
 	Log *slog.Logger
 }
 

@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// UndoTableDDL is the script of script/client/at/db that makes the tables AT needs. It
-// changes nothing where the tables are.
+// UndoTableDDL is the script of script/client/at/db that creates the tables AT needs. It changes nothing where the
+// tables are.
 func UndoTableDDL(d schema.Dialect) (string, error) {
 	name := map[schema.Dialect]string{schema.MySQL: "mysql.sql", schema.SQLite: "sqlite.sql", schema.PostgreSQL: "postgresql.sql"}[d]
 	if name == "" {
@@ -21,7 +21,7 @@ func UndoTableDDL(d schema.Dialect) (string, error) {
 	return string(script), err
 }
 
-// CreateUndoTable makes the tables where they are missing. An undo table that is there stays as it is; the error is
+// CreateUndoTable creates the tables where they are missing. An undo table that is there stays as it is; the error is
 // ErrNoUndoTable if it lacks columns.
 func CreateUndoTable(ctx context.Context, db *sql.DB, d schema.Dialect) error {
 	script, err := UndoTableDDL(d)

@@ -14,30 +14,28 @@ import (
 // Errors of statements and transactions. Match them with errors.Is. None is
 // worth a retry by itself, unless it says so.
 var (
-	// ErrMismatch: the statement's context carries a global transaction, and
-	// the local transaction it runs in was begun outside of it or in another.
+	// ErrMismatch means that the statement's context carries a global transaction, and the local transaction it runs
+	// in was begun outside of it or in another.
 	ErrMismatch = wrap.ErrMismatch
-	// ErrMustRollBack: an earlier statement of the local transaction left
-	// changes without an image, or the database gave the transaction up.
+	// ErrMustRollBack means that an earlier statement of the local transaction left changes without an image, or the
+	// database gave the transaction up.
 	ErrMustRollBack = wrap.ErrMustRollBack
-	// ErrRowsMoved: the statement changed other rows than its image showed,
-	// because another session changed them in between. The whole local
-	// transaction may be tried again.
+	// ErrRowsMoved means that the statement changed other rows than its image showed, because another session changed
+	// them in between. The whole local transaction may be tried again.
 	ErrRowsMoved = errors.New("the statement changed rows that are not in its images")
-	// ErrPrimaryKeyChanged: the statement assigns a primary key column.
+	// ErrPrimaryKeyChanged means that the statement assigns a primary key column.
 	ErrPrimaryKeyChanged = errors.New("AT cannot follow a row whose primary key changes")
-	// ErrKeyUnknown: the primary key of an inserted row cannot be told.
+	// ErrKeyUnknown means that the primary key of an inserted row cannot be determined.
 	ErrKeyUnknown = errors.New("the primary key of the inserted row cannot be determined")
-	// ErrOutcomeUnknown: the connection broke during COMMIT. If the global
-	// transaction rolls back, the change is undone if there is one.
+	// ErrOutcomeUnknown means that the connection broke during COMMIT. If the global transaction rolls back, the
+	// change is undone if there is one.
 	ErrOutcomeUnknown = wrap.ErrOutcomeUnknown
-	// ErrNoUndoTable: the database lacks the tables that AT needs.
+	// ErrNoUndoTable means that the database lacks the tables that AT needs.
 	ErrNoUndoTable = errors.New("the undo table cannot be read")
-	// ErrInMemory: an in-memory database dies with its connection, and its
-	// undo records with it.
+	// ErrInMemory means that an in-memory database dies with its connection, and its undo records with it.
 	ErrInMemory = errors.New("an in-memory SQLite database cannot take part in global transactions: use a file")
-	// ErrDirty: rows were changed outside global transactions, so a rollback
-	// must not overwrite them. The error is a *DirtyError.
+	// ErrDirty means that rows were changed outside global transactions, so a rollback must not overwrite them. The
+	// error is a *DirtyError.
 	ErrDirty = errors.New("the rows were changed by others")
 )
 
@@ -45,8 +43,7 @@ var (
 // somebody else's change.
 type DirtyError struct {
 	Difference image.Difference
-	// Rows tells of each such row of the table, on a line of its own, what was in it before the
-	// global transaction, after it, and now.
+	// Rows has a line for each such row, with its values before the global transaction, after it, and now.
 	Rows string
 }
 

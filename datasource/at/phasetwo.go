@@ -13,9 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Commit answers when the undo record is deleted, so that a process which is
-// killed leaves none behind: its order is repeated elsewhere. Nobody waits for
-// this answer; the change itself was committed in phase one.
+// Commit answers when the undo record is deleted, so that a process which is killed leaves none behind: the phase-two
+// request is retried elsewhere. Nobody waits for this answer; the change itself was committed in phase one.
 func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
 	if err := r.deleter.remove(ctx, undoKey{b.XID, b.ID}); err != nil {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, fmt.Errorf("its undo record cannot be deleted: %w", wrap.Unanswered(err))

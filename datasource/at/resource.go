@@ -86,7 +86,7 @@ func (r *Resource) ID() string { return r.id }
 // BranchType is AT.
 func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeAT }
 
-// Closed tells that the data source was closed: it may be opened again.
+// Closed reports whether the data source was closed, so that it may be opened again.
 func (r *Resource) Closed() bool { return r.closed.Load() }
 
 // Connector opens connections that take part in global transactions. Close it
@@ -180,15 +180,14 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	return wrap.ConnAlike(own, inner), nil
 }
 
-// UsedBy tells which pool has the connections.
+// UsedBy sets the pool that holds the connections.
 func (c *Connector) UsedBy(db *sql.DB) { c.res.users.Store(db) }
 
 // Driver is the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
-// Close ends phase two here and closes its connections, and with them the
-// wrapped connector. Orders that come later are for other processes. It returns within
-// seconds even if the database is blocked.
+// Close ends phase two here and closes its connections, and with them the wrapped connector. Later phase-two requests
+// go to other processes. It returns within seconds even if the database is blocked.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)

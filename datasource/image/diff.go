@@ -203,7 +203,7 @@ func show(v any) string {
 	return text[:end] + "…"
 }
 
-// ErrNoRow: an image lacks a row that another has.
+// ErrNoRow means that an image lacks a row that another has.
 var ErrNoRow = errors.New("the image has no such row")
 
 // Matching gives the rows of an image whose keys are those of another's rows, in

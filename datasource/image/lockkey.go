@@ -107,7 +107,7 @@ func KeysSize(t *schema.Table, img Image) (bytes int) {
 	return bytes
 }
 
-// Empty tells whether there is nothing to lock.
+// Empty reports whether there is nothing to lock.
 func (l *Locks) Empty() bool { return len(l.tables) == 0 }
 
 // String is the lock key as the coordinator takes it: "table:pk,pk;table2:pk".
@@ -119,7 +119,7 @@ func (l *Locks) String() string {
 	return strings.Join(groups, ";")
 }
 
-// ErrUnlockable: the protocol has no form for a row's primary key.
+// ErrUnlockable means that the protocol has no form for a row's primary key.
 var ErrUnlockable = errors.New("AT cannot lock this row; give the table another primary key, and make this one a unique constraint")
 
 // rowKeys is the row's key as Java writes it: the columns in Java's order, joined

@@ -163,7 +163,7 @@ func mysqlSelect(c schema.Column, name string) string {
 	return "CAST(CONVERT(" + name + " USING utf8mb4) AS BINARY)" // bytes are not converted to the client's character set
 }
 
-// ErrValue: a value does not fit the type that its column has by the table's schema.
+// ErrValue means that a value does not fit the type that its column has by the table's schema.
 var ErrValue = errors.New("the value does not fit the column's type")
 
 // FromRow builds an image row from what a driver returned for SelectList.

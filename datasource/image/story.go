@@ -15,8 +15,8 @@ const (
 	maxStory        = 6000
 )
 
-// Story tells of each row that is not as a transaction left it what its values were before the
-// transaction, after it, and as they were found: one line for each row, as long as they are not too many.
+// Story returns a diff of the rows that changed after a transaction: one line for each, up to a limit, with its
+// values before the transaction, after it, and now.
 func Story(t *schema.Table, before, after, found Image) ([]string, error) {
 	var images [3]map[string]Row
 	names, order := make(map[string]string), []string(nil)

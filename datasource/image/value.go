@@ -163,7 +163,7 @@ func mysqlBit(c schema.Column, v any) (any, error) {
 	return b, nil
 }
 
-// IsBinary tells whether the column holds bytes rather than text.
+// IsBinary reports whether the column holds bytes rather than text.
 func IsBinary(c schema.Column) bool {
 	switch c.JDBCType {
 	case schema.JDBCBinary, schema.JDBCVarBinary, schema.JDBCLongVarBinary, jdbcBlob:

@@ -18,13 +18,12 @@ import (
 // The reasons for which a table cannot be used. The error names the table and
 // says what to do. None is worth a retry before the schema has changed.
 var (
-	// ErrNoTable: the database has no such table.
+	// ErrNoTable means that the database has no such table.
 	ErrNoTable = errors.New("no such table")
-	// ErrNoPrimaryKey: without a primary key AT cannot name the table's rows.
+	// ErrNoPrimaryKey means that without a primary key AT cannot name the table's rows.
 	ErrNoPrimaryKey = errors.New("the table has no primary key")
-	// ErrNotATable: the name is that of a view, a sequence, a virtual or a
-	// temporary table, or of one whose rows are in other tables: AT cannot
-	// restore them.
+	// ErrNotATable means that the name is that of a view, a sequence, a virtual or a temporary table, or of one whose
+	// rows are in other tables: AT cannot restore them.
 	ErrNotATable = errors.New("not a stored table of this database")
 )
 

@@ -115,8 +115,8 @@ func postgresRights(ctx context.Context, conn Queryer, table string) (hazards []
 	return hazards, r.err
 }
 
-// Sequences tells that the connection's user may not use a sequence by which PostgreSQL
-// numbers the rows of a table.
+// Sequences reports that the connection's user may not use a sequence by which PostgreSQL numbers the rows of a
+// table.
 func Sequences(ctx context.Context, conn Queryer, table string) ([]schema.Hazard, error) {
 	rows, err := conn.Query(ctx, `SELECT current_user::text, s.oid::regclass::text
 		FROM pg_catalog.pg_attrdef AS a JOIN pg_catalog.pg_depend AS d ON d.classid = 'pg_attrdef'::regclass AND d.objid = a.oid

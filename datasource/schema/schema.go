@@ -188,7 +188,7 @@ func (t *Table) Column(name string) (Column, bool) {
 	return Column{}, false
 }
 
-// IsKey tells whether a column belongs to the primary key.
+// IsKey reports whether a column belongs to the primary key.
 func (t *Table) IsKey(column string) bool {
 	for _, name := range t.PrimaryKey {
 		if strings.EqualFold(name, column) {
@@ -198,7 +198,7 @@ func (t *Table) IsKey(column string) bool {
 	return false
 }
 
-// IsUnique tells whether a unique index has the column, or its lower or upper case.
+// IsUnique reports whether a unique index has the column, or its lower or upper case.
 func (t *Table) IsUnique(column string) bool {
 	return slices.ContainsFunc(t.Unique, func(key UniqueKey) bool {
 		return slices.ContainsFunc(key.Columns, func(u UniqueColumn) bool { return strings.EqualFold(u.Name+u.Folds, column) })

@@ -52,8 +52,7 @@ func (s *source) calls() (all []Call) {
 // it does.
 var writeWords = []string{"INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE", "TRUNCATE", "EXECUTE", "CALL"}
 
-// Body tells whether the body of a stored function may change rows by itself, and which other
-// functions it calls.
+// Body reports whether the body of a stored function may change rows by itself, and which other functions it calls.
 func Body(d schema.Dialect, body string) (writes bool, calls []Call) {
 	rules, err := dialectOf(d, 0)
 	if err != nil {

@@ -12,7 +12,7 @@ type Selected struct {
 	Choice, Once string
 }
 
-// Varies tells whether column i of n may have another value when the query runs again.
+// Varies reports whether column i of n may have another value when the query runs again.
 func (s *Selected) Varies(i, n int) bool {
 	for _, computed := range s.Computed {
 		if computed == i || computed == i-n {

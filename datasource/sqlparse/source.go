@@ -109,7 +109,7 @@ func (s *Source) Text() string { return s.text(len(s.src.tokens)) }
 // Expressions fills in the text of the values of VALUES that are expressions.
 func (s *Source) Expressions(st *Statement) { s.src.expressions(st) }
 
-// IsSelect tells whether it begins with SELECT.
+// IsSelect reports whether it begins with SELECT.
 func (s *Source) IsSelect() bool { return s.src.word(0, "SELECT") }
 
 // Clause is a part of a statement.
@@ -124,7 +124,7 @@ const (
 	Into      = sectionInto
 )
 
-// Has tells whether the statement has a clause, outside of any parentheses.
+// Has reports whether the statement has a clause, outside of any parentheses.
 func (s *Source) Has(c Clause) bool { return !s.found[c].empty() }
 
 // Rows fills in the clauses that choose rows. again tells that the WHERE means the

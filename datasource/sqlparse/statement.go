@@ -156,7 +156,7 @@ type Statement struct {
 	// only an INSERT … RETURNING has them in the other dialects, and a SELECT whose rows
 	// may be others when it runs again.
 	Head, Tail string
-	// Returns tells that the statement has result columns of its own.
+	// Returns reports that the statement has result columns of its own.
 	Returns bool
 	// Wrapped is set on PostgreSQL for statements that change rows which no query finds
 	// beforehand, and for an INSERT that updates, whose values may be unknown. Kind, Schema and
@@ -170,11 +170,11 @@ type Statement struct {
 	Rewritten string
 }
 
-// ErrUnsupported: AT cannot protect the statement, so it must not run inside a
-// global transaction. The error is an *Unsupported with the reason.
+// ErrUnsupported means that AT cannot protect the statement, so it must not run inside a global transaction. The
+// error is an *Unsupported with the reason.
 var ErrUnsupported = errors.New("AT cannot protect this statement")
 
-// ErrSyntax: the statement does not parse in the dialect.
+// ErrSyntax means that the statement does not parse in the dialect.
 var ErrSyntax = errors.New("the statement does not parse")
 
 // Unsupported says why, and what to do instead.

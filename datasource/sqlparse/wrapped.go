@@ -23,7 +23,7 @@ type Query struct {
 	// Changes are what it does to the rows of one table, nil if it only reads. A MERGE may do
 	// several things. The Head of the first is the text to which result columns can be added.
 	Changes []*Statement
-	// Merges tells that it is a MERGE.
+	// Merges reports that it is a MERGE.
 	Merges bool
 	// Results are the names of its result columns, for the queries that read it. "*" stands for
 	// all columns of its table.

@@ -18,14 +18,14 @@ const EmptyContent = "{}"
 const MaxSize = 256 << 20
 
 var (
-	// ErrUndecodable: the record's bytes are damaged or say something that is
-	// no undo record. Retrying cannot help.
+	// ErrUndecodable means that the record's bytes are damaged or say something that is no undo record. Retrying
+	// cannot help.
 	ErrUndecodable = errors.New("the undo record cannot be decoded")
-	// ErrForeign: the record is in a form of Java Seata that is not read here
-	// (another serializer or compressor, a class of value that MySQL's driver
-	// does not give). The Java resource manager that wrote it can undo it.
+	// ErrForeign means that the record is in a form of Java Seata that is not read here (another serializer or
+	// compressor, a class of value that MySQL's driver does not give). The Java resource manager that wrote it can
+	// undo it.
 	ErrForeign = errors.New("the undo record is in a form that only Java reads")
-	// ErrUnwritable: an image holds a value that the record cannot express.
+	// ErrUnwritable means that an image holds a value that the record cannot express.
 	ErrUnwritable = errors.New("the image cannot be written into an undo record")
 )
 
@@ -52,9 +52,8 @@ func undecodable(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrUndecodable, fmt.Sprintf(format, args...))
 }
 
-// InUTC gives the record's moments as a session in UTC reads and writes them.
-// It tells whether there were any; without, the record is for the sessions of
-// the service that wrote it.
+// InUTC gives the record's moments as a session in UTC reads and writes them. It reports whether there were any;
+// without, the record is for the sessions of the service that wrote it.
 func (r Record) InUTC() (found bool) {
 	for _, e := range r.Entries {
 		for _, row := range append(slices.Clone(e.Before.Rows), e.After.Rows...) {

@@ -17,13 +17,13 @@ import (
 // Errors of local transactions in every mode. Match them with errors.Is. None is
 // worth a retry by itself.
 var (
-	// ErrMismatch: the statement's context carries a global transaction, and
-	// the local transaction it runs in was begun outside of it or in another.
+	// ErrMismatch means that the statement's context carries a global transaction, and the local transaction it runs
+	// in was begun outside of it or in another.
 	ErrMismatch = errors.New("the local transaction is not part of the context's global transaction")
-	// ErrMustRollBack: the database or the mode gave the local transaction up.
+	// ErrMustRollBack means that the database or the mode gave the local transaction up.
 	ErrMustRollBack = errors.New("the local transaction can only be rolled back")
-	// ErrOutcomeUnknown: the connection broke while the local transaction ended.
-	// Roll the global transaction back: whatever there is, is then undone.
+	// ErrOutcomeUnknown means that the connection broke while the local transaction ended. Roll the global
+	// transaction back: whatever there is, is then undone.
 	ErrOutcomeUnknown = errors.New("whether the local transaction was committed is unknown")
 	// ErrWithin refuses a local transaction that begins within an open one on the same connection, if either belongs to a global
 	// transaction. MySQL would commit the open one, and PostgreSQL make one of both: no rollback could take back what it has changed.

@@ -7,8 +7,7 @@ import (
 	"reflect"
 )
 
-// KeptRows are rows that were read whole, for a caller who gets them later: the
-// connection is free meanwhile.
+// KeptRows are rows buffered in memory, so that the connection is free while the caller reads them.
 type KeptRows struct {
 	names []string
 	types []columnType
@@ -31,7 +30,7 @@ type columnType struct {
 // database/sql has no conversion for. databaseType is the column's, nil text is NULL.
 type Decode func(databaseType string, text []byte, dest any) error
 
-// Whole reads rows that have not been read yet.
+// Whole buffers rows, unless they are buffered already.
 func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 	if err != nil {
 		return nil, err
@@ -43,8 +42,7 @@ func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 	return kept, err
 }
 
-// Keep reads and closes rows. The last own columns are not for whoever gets the
-// rows: they come back as ours.
+// Keep buffers and closes rows. It hides the last own columns from their reader, and returns them as ours.
 func Keep(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err error) {
 	defer func() { err = Also(err, inner.Close()) }()
 	kept, ours, err = keepSet(inner, own)
@@ -136,7 +134,7 @@ func (r *KeptRows) Next(dest []driver.Value) error {
 	return nil
 }
 
-// Append adds the rows of another answer to the same question.
+// Append adds the rows of another result of the same query.
 func (r *KeptRows) Append(more *KeptRows) { r.rows = append(r.rows, more.rows...) }
 
 // Filter leaves out the rows, counted from 0, for which keep is false.

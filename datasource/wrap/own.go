@@ -6,8 +6,8 @@ import (
 	"errors"
 )
 
-// ErrTakesNoPart: the statement's context carries a global transaction, and its database
-// takes no part in global transactions.
+// ErrTakesNoPart means that the statement's context carries a global transaction, and its database takes no part in
+// global transactions.
 var ErrTakesNoPart = errors.New("the database takes no part in the global transaction: open it with datasource.Open")
 
 // ownXID is an argument in whose place a wrapper writes the global transaction that the
@@ -26,8 +26,8 @@ func (x ownXID) Value() (driver.Value, error) {
 	return "", nil
 }
 
-// BindXID converts an argument that came from OwnXID, and tells whether it did. Bound is
-// the global transaction of the local transaction, if one is open.
+// BindXID converts an argument that came from OwnXID, and reports whether it did. Bound is the global transaction of
+// the local transaction, if one is open.
 func BindXID(v *driver.NamedValue, open bool, bound string) bool {
 	x, ok := v.Value.(ownXID)
 	switch {

@@ -20,9 +20,9 @@ type branch struct {
 	tx     *localTx
 	// doomed: phase two rolls back, so phase one must not go on.
 	doomed atomic.Bool
-	// over is closed when phase one has ended. How it ended is final then.
-	over chan struct{}
-	end  phaseOneEnd
+	// phaseOneDone is closed when phase one has ended. How it ended is final then.
+	phaseOneDone chan struct{}
+	end          phaseOneEnd
 
 	// held is the session that the branch is prepared on, if only it can finish
 	// the branch; nil when it was closed. The registry's mutex guards it.
@@ -30,10 +30,10 @@ type branch struct {
 	since time.Time
 }
 
-// ended tells whether phase one has.
+// ended reports whether phase one has ended.
 func (b *branch) ended() bool {
 	select {
-	case <-b.over:
+	case <-b.phaseOneDone:
 		return true
 	default:
 		return false
@@ -50,9 +50,9 @@ const (
 	endedFailed
 )
 
-// registry knows the branches of this process. It may be used concurrently.
+// registry knows the branches of this process. It is safe for concurrent use.
 type registry struct {
-	// process is one of its kind.
+	// process is a unique id of this registry.
 	process string
 	last    atomic.Uint64
 
@@ -75,12 +75,11 @@ func newRegistry() *registry {
 	return &registry{process: rand.Text(), branches: make(map[uint64]*branch)}
 }
 
-// begin knows a branch from before its registration on: phase two may be
-// ordered before the registration's answer is read.
-func (r *registry) begin(tx *localTx, x string, at place) *branch {
+// begin tracks a branch from before its registration: a phase-two request may overtake the registration's response.
+func (r *registry) begin(tx *localTx, x string, at sessionID) *branch {
 	b := &branch{
-		name: name{xid: x}, tx: tx, over: make(chan struct{}),
-		origin: origin{Process: r.process, Branch: r.last.Add(1), place: at},
+		name: name{xid: x}, tx: tx, phaseOneDone: make(chan struct{}),
+		origin: origin{Process: r.process, Branch: r.last.Add(1), sessionID: at},
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -88,9 +87,8 @@ func (r *registry) begin(tx *localTx, x string, at place) *branch {
 	return b
 }
 
-// find returns the branch that an order is about. mine tells that its phase one
-// ran in this process: if nothing is found then, the branch failed, or phase
-// two has ended it.
+// find returns the branch that a phase-two request names. mine tells that its phase one ran in this process: if
+// nothing is found then, the branch failed, or phase two has ended it.
 func (r *registry) find(b rm.Branch) (found *branch, mine bool) {
 	o, ok := originOf(b.ApplicationData)
 	if !ok || o.Process != r.process {
@@ -125,11 +123,11 @@ func (r *registry) forget(b *branch) {
 func (r *registry) fail(b *branch) {
 	r.forget(b)
 	b.end = endedFailed
-	close(b.over)
+	close(b.phaseOneDone)
 }
 
-// hold keeps the session of a branch that it has prepared. False: there is no
-// room, and the caller closes it.
+// hold keeps the session of a branch that it has prepared. It returns false if no more can be held; the caller then
+// closes it.
 func (r *registry) hold(b *branch, s *session) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -73,7 +73,7 @@ func (c *conn) call(ctx context.Context, run func() error) error {
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	return c.exec(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Result, error) {
 		result, err := wrap.ExecText(ctx, c.inner, query, args)
-		if !errors.Is(err, driver.ErrSkip) || !c.bound(ctx) {
+		if !errors.Is(err, driver.ErrSkip) || !c.inGlobal(ctx) {
 			return result, err
 		}
 		s, err := wrap.Prepare(ctx, c.inner, query)
@@ -88,7 +88,7 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	return c.query(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Rows, error) {
 		rows, err := wrap.QueryText(ctx, c.inner, query, args)
-		if !errors.Is(err, driver.ErrSkip) || !c.bound(ctx) {
+		if !errors.Is(err, driver.ErrSkip) || !c.inGlobal(ctx) {
 			return rows, err
 		}
 		s, err := wrap.Prepare(ctx, c.inner, query)
@@ -102,10 +102,9 @@ func (c *conn) QueryContext(ctx context.Context, query string, args []driver.Nam
 	})
 }
 
-// bound tells work inside a global transaction: a text that the driver must
-// prepare first is prepared at once there, so that one statement alone is one
-// branch.
-func (c *conn) bound(ctx context.Context) bool {
+// inGlobal reports whether work is in a global transaction. There a statement that the driver must prepare is
+// prepared at once, so that one autocommit statement is one branch.
+func (c *conn) inGlobal(ctx context.Context) bool {
 	return wrap.XID(ctx) != "" || c.tx != nil && c.tx.xid != ""
 }
 
@@ -126,7 +125,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	case c.tx != nil:
 		err = c.tx.run(ctx, st, work)
 	default:
-		err = c.alone(ctx, global, st, work)
+		err = c.autocommit(ctx, global, st, work)
 	}
 	if err != nil {
 		return nil, err
@@ -154,17 +153,17 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			if err := work(); err != nil {
 				return err
 			}
-			rows = c.tx.owned(ctx, rows)
+			rows = c.tx.trackRows(ctx, rows)
 			return nil
 		})
 	default:
 		if c.res.db.reads(st.query) {
-			owned, err := c.readAlone(ctx, run)
+			owned, err := c.autocommitRead(ctx, run)
 			if err == nil || !c.res.db.refusedWrite(err) {
 				return owned, err
 			}
 		}
-		err = c.alone(ctx, global, st, func() error {
+		err = c.autocommit(ctx, global, st, func() error {
 			if err := work(); err != nil {
 				return err
 			}
@@ -200,9 +199,8 @@ func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
 	return wrap.Global(ctx, true, c.tx.xid)
 }
 
-// alone runs a statement that is not in a local transaction, as a branch of its
-// own.
-func (c *conn) alone(ctx context.Context, global string, st *statement, work func() error) error {
+// autocommit runs a statement outside of a local transaction, as a branch of its own.
+func (c *conn) autocommit(ctx context.Context, global string, st *statement, work func() error) error {
 	tx, err := c.begin(ctx, global, driver.TxOptions{}, st)
 	if err != nil {
 		return err
@@ -214,9 +212,9 @@ func (c *conn) alone(ctx context.Context, global string, st *statement, work fun
 	return tx.commit(ctx)
 }
 
-// readAlone runs a query in a read-only transaction, which lasts until the rows
+// autocommitRead runs a query in a read-only transaction, which lasts until the rows
 // are closed.
-func (c *conn) readAlone(ctx context.Context, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
+func (c *conn) autocommitRead(ctx context.Context, run func(context.Context) (driver.Rows, error)) (driver.Rows, error) {
 	if err := c.reattach(ctx); err != nil {
 		return nil, err
 	}
@@ -247,7 +245,7 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 	return c.PrepareContext(context.Background(), query)
 }
 
-// PrepareContext leaves judging the statement to its execution.
+// PrepareContext leaves checking the statement to its execution.
 func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable { // it may be executed without a context
 		if err := c.tx.join(ctx, x, nil); err != nil {
@@ -268,13 +266,13 @@ func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, e
 // Lend is for what only the driver's own connection can do. In a global transaction it
 // is one piece of work of a branch, as a statement is.
 func (c *conn) Lend(ctx context.Context, f func(inner any) error) error {
-	_, err := c.exec(ctx, &statement{query: lent}, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
+	_, err := c.exec(ctx, &statement{query: rawQuery}, func(context.Context) (driver.Result, error) { return nil, f(c.inner) })
 	return err
 }
 
-// lent stands for a text that nobody sees, and so nobody knows its tables. The database
-// itself refuses to prepare a transaction that has ended.
-const lent = "LOAD"
+// rawQuery stands for the unknown SQL that runs through Lend, whose tables are unknown, too. The database itself
+// refuses to prepare a transaction that has ended.
+const rawQuery = "LOAD"
 
 // Close closes the connection, unless its session has gone with a branch. The
 // database rolls back what is open.

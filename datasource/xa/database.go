@@ -10,8 +10,8 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// asker runs texts without arguments on one session.
-type asker interface {
+// querier runs SQL without arguments on one session.
+type querier interface {
 	exec(ctx context.Context, text string) error
 	query(ctx context.Context, text string) ([][]any, error)
 }
@@ -35,8 +35,8 @@ const (
 type presence uint8
 
 const (
-	// untold: the server does not tell, or is another one.
-	untold presence = iota
+	// presenceUnknown: the server does not show the session, or is another server.
+	presenceUnknown presence = iota
 	present
 	gone
 )
@@ -44,54 +44,54 @@ const (
 // database is what differs between the databases.
 type database interface {
 	// check looks whether the database can take part, and learns what it is.
-	check(ctx context.Context, s asker) error
+	check(ctx context.Context, s querier) error
 	// attached: the session that prepared a branch must finish it or end.
 	attached() bool
-	// locate tells where a session is.
-	locate(ctx context.Context, s asker) (place, error)
-	// look looks for the session of a place.
-	look(ctx context.Context, s asker, p place) (presence, error)
-	// released tells whether another session may try to finish a branch although the session of its phase one is present.
-	released(ctx context.Context, s asker, n name, p place) (bool, error)
+	// locate returns the identity of a session.
+	locate(ctx context.Context, s querier) (sessionID, error)
+	// findSession reports whether a session still exists.
+	findSession(ctx context.Context, s querier, p sessionID) (presence, error)
+	// released reports whether another session may try to finish a branch although the session of its phase one is
+	// present.
+	released(ctx context.Context, s querier, n name, p sessionID) (bool, error)
 
 	// open begins the transaction before the branch has a name, if it can; start
 	// when it has one.
-	open(ctx context.Context, s asker, opts driver.TxOptions) (opened bool, err error)
-	start(ctx context.Context, s asker, n name, opts driver.TxOptions) error
-	prepare(ctx context.Context, s asker, n name, at *place) (preparation, error)
+	open(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
+	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
+	prepare(ctx context.Context, s querier, n name, at *sessionID) (preparation, error)
 	// rollback ends a transaction that is not prepared.
-	rollback(ctx context.Context, s asker, n name) error
+	rollback(ctx context.Context, s querier, n name) error
 
-	// finish ends a branch that was prepared from a place. The error is errNotFound, errFinished, or
-	// the database's.
-	finish(ctx context.Context, s asker, n name, from place, commit bool) error
+	// finish ends a branch that was prepared by the given session. The error is errNotFound, errFinished, or the
+	// database's.
+	finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error
 	// prepared lists the branches of Seata's form that are prepared.
-	prepared(ctx context.Context, s asker) ([]name, error)
+	prepared(ctx context.Context, s querier) ([]name, error)
 	// evict ends a session that has done nothing for longer than idle. It is for databases that are attached.
-	evict(ctx context.Context, s asker, p place, idle time.Duration) error
+	evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error
 	// interrupt ends the statement that a session executes, terminate the session.
-	interrupt(p place) string
-	terminate(p place) string
+	interrupt(p sessionID) string
+	terminate(p sessionID) string
 
 	// probe looks once at what a slow statement waits for.
-	probe(ctx context.Context, s asker, w *waiter) (verdict, error)
+	probe(ctx context.Context, s querier, w *waiter) (verdict, error)
 
-	// forbids is the reason why a text must not run inside a branch, or nil.
-	forbids(query string) error
-	// leaves is the reason why a text must not run in a transaction that only reads
-	// and is no branch, or nil.
-	leaves(ctx context.Context, s asker, query string) error
+	// checkInBranch returns an error if a statement must not run inside a branch.
+	checkInBranch(query string) error
+	// checkReadOnly returns an error if a statement must not run in a read-only transaction, which is no branch.
+	checkReadOnly(ctx context.Context, s querier, query string) error
 	// touches lists the tables in which a statement may change or lock rows, before it
 	// runs on s. The error is ErrNotIsolated if they are unknown.
-	touches(ctx context.Context, s asker, query string) ([]string, error)
-	// touched lists the tables in which the transaction at a place has done so, as far as
-	// the database tells another session.
-	touched(ctx context.Context, other asker, p place) ([]string, error)
+	touches(ctx context.Context, s querier, query string) ([]string, error)
+	// touched lists the tables in which the transaction of the given session has done so, as far as the database
+	// shows that to another session.
+	touched(ctx context.Context, other querier, p sessionID) ([]string, error)
 	// explain says more about an error that the database gave for a statement
 	// because of XA.
 	explain(error) error
-	// reads tells a query that the database itself can be trusted to run in a
-	// read-only transaction; refusedWrite its answer to one that would write.
+	// reads reports whether the database can be trusted to run a query in a read-only transaction. refusedWrite
+	// recognises its error for one that would write.
 	reads(query string) bool
 	refusedWrite(error) bool
 }
@@ -103,8 +103,8 @@ func databaseOf(cfg Config) database {
 	return &mysqlDatabase{}
 }
 
-// one is the first column of the only row.
-func one(ctx context.Context, s asker, query string) (string, error) {
+// queryValue returns the first column of the only row.
+func queryValue(ctx context.Context, s querier, query string) (string, error) {
 	rows, err := s.query(ctx, query)
 	if err != nil {
 		return "", err
@@ -115,9 +115,9 @@ func one(ctx context.Context, s asker, query string) (string, error) {
 	return text(rows[0][0]), nil
 }
 
-// number is one as an integer.
-func number(ctx context.Context, s asker, query string) (int64, error) {
-	value, err := one(ctx, s, query)
+// queryInt is queryValue for an integer.
+func queryInt(ctx context.Context, s querier, query string) (int64, error) {
+	value, err := queryValue(ctx, s, query)
 	if err != nil {
 		return 0, err
 	}

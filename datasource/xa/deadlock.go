@@ -85,7 +85,7 @@ func (w *waiter) probe(ctx context.Context) (v verdict) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, cleanupWait)
 	defer cancel()
-	err := r.borrow(ctx, func(s asker) (err error) {
+	err := r.borrow(ctx, func(s querier) (err error) {
 		v, err = r.db.probe(ctx, s, w)
 		return err
 	})
@@ -109,7 +109,7 @@ JOIN locks id ON id.pid IS NULL AND id.virtualtransaction = held.virtualtransact
 JOIN pg_prepared_xacts p ON p.transaction = id.transactionid
 WHERE 0 = ANY (pg_blocking_pids(queue.pid)) GROUP BY queue.pid`
 
-func (d *postgresDatabase) probe(ctx context.Context, s asker, w *waiter) (verdict, error) {
+func (d *postgresDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	names, err := d.prepared(ctx, s)
 	if !slices.ContainsFunc(names, func(n name) bool { return n.xid == w.tx.xid }) {
 		return unrelated, err

@@ -7,9 +7,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// leaving refuses what may leave a transaction that only reads: what comes after it
-// would be written outside of the global transaction.
-func leaving(verb string) error {
+// readOnlyEscape is the error for a statement that may end a read-only transaction: later ones would write outside of
+// the global transaction.
+func readOnlyEscape(verb string) error {
 	return &sqlparse.Unsupported{Reason: verb + " in a read-only transaction inside a global one",
 		Remedy: "begin the local transaction without ReadOnly, or run it outside of the global transaction"}
 }
@@ -21,15 +21,13 @@ var (
 	ErrMustRollBack   = wrap.ErrMustRollBack
 	ErrOutcomeUnknown = wrap.ErrOutcomeUnknown
 
-	// ErrBranchTimeout: the local transaction took longer than
-	// Config.BranchTimeout and was rolled back. Do not retry it within this
-	// global transaction.
+	// ErrBranchTimeout means that the local transaction took longer than Config.BranchTimeout and was rolled back. Do
+	// not retry it within this global transaction.
 	ErrBranchTimeout = errors.New("the XA branch took too long and was rolled back")
 	// ErrSelfDeadlock means that a statement was cancelled because it needs a lock that an earlier branch of its
 	// global transaction holds until that transaction ends. A retry fails in the same way.
 	ErrSelfDeadlock = errors.New("the statement waits for a lock of an earlier XA branch of its own global transaction; " +
 		"change a row in one local transaction only, or use the mode AT")
-	// ErrNotSupported: the database cannot prepare transactions; the error says
-	// what to change.
+	// ErrNotSupported means that the database cannot prepare transactions; the error says what to change.
 	ErrNotSupported = errors.New("the database cannot take part by XA")
 )

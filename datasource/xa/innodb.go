@@ -11,7 +11,7 @@ import (
 )
 
 // probe has two proofs, since InnoDB shows its locks only to privileged users, and never with a branch's name.
-func (d *mysqlDatabase) probe(ctx context.Context, s asker, w *waiter) (verdict, error) {
+func (d *mysqlDatabase) probe(ctx context.Context, s querier, w *waiter) (verdict, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	var foreign []string
 	for _, row := range rows {

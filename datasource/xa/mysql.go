@@ -43,8 +43,8 @@ type mysqlDatabase struct {
 
 var _ database = (*mysqlDatabase)(nil)
 
-func (d *mysqlDatabase) check(ctx context.Context, s asker) error {
-	version, err := one(ctx, s, "SELECT VERSION()")
+func (d *mysqlDatabase) check(ctx context.Context, s querier) error {
+	version, err := queryValue(ctx, s, "SELECT VERSION()")
 	if err != nil {
 		return fmt.Errorf("ask for the server's version: %w", err)
 	}
@@ -58,13 +58,13 @@ func (d *mysqlDatabase) check(ctx context.Context, s asker) error {
 		return fmt.Errorf("ask for xa_detach_on_prepare: %w", err)
 	}
 	d.detaches = len(rows) == 1 && strings.EqualFold(text(rows[0][1]), "ON")
-	seconds, err := number(ctx, s, "SELECT @@innodb_flush_log_at_timeout")
+	seconds, err := queryInt(ctx, s, "SELECT @@innodb_flush_log_at_timeout")
 	if err != nil {
 		return fmt.Errorf("ask for innodb_flush_log_at_timeout: %w", err)
 	}
 	d.logDelay = time.Duration(seconds)*time.Second + logSlack
 	d.flushes = s.exec(ctx, flushLog) == nil
-	log, err := number(ctx, s, "SELECT @@log_bin")
+	log, err := queryInt(ctx, s, "SELECT @@log_bin")
 	if err != nil {
 		return fmt.Errorf("ask for log_bin: %w", err)
 	}
@@ -106,7 +106,7 @@ const onPrimary = " FOR UPDATE"
 // locate asks one statement for everything: within it the time and the uptime
 // are of one moment, so their difference is when the server started by its own
 // clock, whatever has happened to that since.
-func (d *mysqlDatabase) locate(ctx context.Context, s asker) (place, error) {
+func (d *mysqlDatabase) locate(ctx context.Context, s querier) (sessionID, error) {
 	status := "performance_schema.global_status"
 	if d.mariaDB {
 		status = "information_schema.global_status"
@@ -114,38 +114,38 @@ func (d *mysqlDatabase) locate(ctx context.Context, s asker) (place, error) {
 	rows, err := s.query(ctx, "SELECT CONNECTION_ID(), CONCAT(@@hostname, ':', @@port), CURRENT_USER(), "+isReadOnly+", "+
 		"(SELECT CAST(UNIX_TIMESTAMP() - variable_value AS SIGNED) FROM "+status+" WHERE variable_name = 'Uptime')"+onPrimary)
 	if err != nil {
-		return place{}, err
+		return sessionID{}, err
 	}
 	if len(rows) != 1 || len(rows[0]) != 5 || rows[0][4] == nil {
-		return place{}, errors.New("the server does not report its sessions and its uptime; if there is a proxy that answers for it, connect to the database itself")
+		return sessionID{}, errors.New("the server does not report its sessions and its uptime; if there is a proxy that answers for it, connect to the database itself")
 	}
-	p := place{Server: text(rows[0][1]), User: text(rows[0][2]), ReadOnly: text(rows[0][3]) == "1"}
+	p := sessionID{Server: text(rows[0][1]), User: text(rows[0][2]), ReadOnly: text(rows[0][3]) == "1"}
 	if p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64); err != nil {
-		return place{}, err
+		return sessionID{}, err
 	}
 	p.Since, err = strconv.ParseInt(text(rows[0][4]), 10, 64)
 	return p, err
 }
 
-// look: a server that started at another second has been restarted, which ends
+// findSession: a server that started at another second has been restarted, which ends
 // all sessions. Else the list of sessions tells, but only those of the same user on
 // the same server.
-func (d *mysqlDatabase) look(ctx context.Context, s asker, p place) (presence, error) {
+func (d *mysqlDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
 	here, err := d.locate(ctx, s)
 	switch {
 	case err != nil || here.Server != p.Server || here.User != p.User:
-		return untold, err
+		return presenceUnknown, err
 	case here.Since != p.Since:
 		return gone, nil
 	}
-	n, err := number(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d)", p.Session)+onPrimary)
+	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d)", p.Session)+onPrimary)
 	return presenceOf(n), err
 }
 
 // released: XA PREPARE offers the branch to other sessions a moment before InnoDB lets go of it. If one finishes it in between, the server
 // forgets the branch and InnoDB keeps its locks until a restart. So the branch must be listed, and after that its session must be seen
 // outside of XA PREPARE.
-func (d *mysqlDatabase) released(ctx context.Context, s asker, n name, p place) (bool, error) {
+func (d *mysqlDatabase) released(ctx context.Context, s querier, n name, p sessionID) (bool, error) {
 	if d.attached() {
 		return false, nil
 	}
@@ -155,22 +155,22 @@ func (d *mysqlDatabase) released(ctx context.Context, s asker, n name, p place) 
 	}
 	if !slices.Contains(names, n) {
 		if !p.ReadOnly { // what a former primary does not list says nothing
-			err = d.takesWrites(ctx, s)
+			err = d.checkWritable(ctx, s)
 		}
 		return false, err
 	}
 	// The statement is in hexadecimal, so that this query does not find itself.
-	preparing, err := number(ctx, s, fmt.Sprintf(
+	preparing, err := queryInt(ctx, s, fmt.Sprintf(
 		"SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND LOCATE(X'%x', info) > 0)",
 		p.Session, prepareStatement(n))+onPrimary)
 	return preparing == 0, err
 }
 
-func (d *mysqlDatabase) open(context.Context, asker, driver.TxOptions) (bool, error) {
+func (d *mysqlDatabase) open(context.Context, querier, driver.TxOptions) (bool, error) {
 	return false, nil
 }
 
-func (d *mysqlDatabase) start(ctx context.Context, s asker, n name, opts driver.TxOptions) error {
+func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts driver.TxOptions) error {
 	if opts.Isolation != 0 {
 		level := sql.IsolationLevel(opts.Isolation)
 		switch level {
@@ -190,14 +190,14 @@ func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQ
 
 // prepare never gets readOnly: the server prepares what wrote nothing, too. It also prepares what began before it was made read-only,
 // unlike COMMIT, and then the new primary may not have the branch.
-func (d *mysqlDatabase) prepare(ctx context.Context, s asker, n name, at *place) (preparation, error) {
+func (d *mysqlDatabase) prepare(ctx context.Context, s querier, n name, at *sessionID) (preparation, error) {
 	if err := s.exec(ctx, "XA END "+n.text(schema.MySQL)); err != nil {
 		return refused, err
 	}
 	err := s.exec(ctx, prepareStatement(n))
 	switch {
 	case err == nil:
-		if err = d.takesWrites(ctx, s); err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
+		if err = d.checkWritable(ctx, s); err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
 			at.ReadOnly = err != nil
 			return prepared, nil
 		}
@@ -207,7 +207,7 @@ func (d *mysqlDatabase) prepare(ctx context.Context, s asker, n name, at *place)
 	return unanswered, err
 }
 
-func (d *mysqlDatabase) rollback(ctx context.Context, s asker, n name) error {
+func (d *mysqlDatabase) rollback(ctx context.Context, s querier, n name) error {
 	// It is ended already when PREPARE was refused, or marked for rollback.
 	if err := s.exec(ctx, "XA END "+n.text(schema.MySQL)); err != nil && wrap.MySQLNumber(err) == 0 {
 		return err
@@ -217,18 +217,18 @@ func (d *mysqlDatabase) rollback(ctx context.Context, s asker, n name) error {
 
 // finish: MySQL also finishes a branch on a server that takes no writes, and there alone. MariaDB refuses that, unless it has not received
 // the branch yet.
-func (d *mysqlDatabase) finish(ctx context.Context, s asker, n name, from place, commit bool) error {
+func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error {
 	if from.ReadOnly {
 		return d.end(ctx, s, n, commit)
 	}
 	if !d.mariaDB {
-		if err := d.takesWrites(ctx, s); err != nil {
+		if err := d.checkWritable(ctx, s); err != nil {
 			return err
 		}
 	}
 	err := d.end(ctx, s, n, commit)
 	if err == nil && !d.mariaDB || errors.Is(err, errNotFound) {
-		return cmp.Or(d.takesWrites(ctx, s), err)
+		return cmp.Or(d.checkWritable(ctx, s), err)
 	}
 	return err
 }
@@ -236,12 +236,12 @@ func (d *mysqlDatabase) finish(ctx context.Context, s asker, n name, from place,
 // isReadOnly is 1 on a replica, and on a primary that hands over. The variable is a text in newer versions of MariaDB.
 const isReadOnly = "CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF')"
 
-// takesWrites is nil on a primary. A server without replicas is not asked, as nothing can take its place.
-func (d *mysqlDatabase) takesWrites(ctx context.Context, s asker) error {
+// checkWritable is nil on a primary. A server without replicas is not asked, as nothing can take its place.
+func (d *mysqlDatabase) checkWritable(ctx context.Context, s querier) error {
 	if !d.replicated {
 		return nil
 	}
-	readOnly, err := number(ctx, s, "SELECT "+isReadOnly+onPrimary)
+	readOnly, err := queryInt(ctx, s, "SELECT "+isReadOnly+onPrimary)
 	if err != nil {
 		return fmt.Errorf("check whether the server is read-only: %w", err)
 	}
@@ -253,7 +253,7 @@ func (d *mysqlDatabase) takesWrites(ctx context.Context, s asker) error {
 
 // end: MariaDB rolls back a prepared branch that wrote nothing when its
 // session ends, and says so when it is to be committed.
-func (d *mysqlDatabase) end(ctx context.Context, s asker, n name, commit bool) error {
+func (d *mysqlDatabase) end(ctx context.Context, s querier, n name, commit bool) error {
 	verb := "XA ROLLBACK "
 	if commit {
 		verb = "XA COMMIT "
@@ -276,11 +276,10 @@ const flushLog = "FLUSH LOCAL ENGINE LOGS"
 // logSlack is on top of the time after which InnoDB writes its log by itself.
 const logSlack = 500 * time.Millisecond
 
-// makeDurable sees to it that a rollback which the server has answered survives
-// its crash. InnoDB does not write its log out for a rollback: a server that is
-// killed within a second has the branch prepared again when it comes back, with
+// makeDurable ensures that a rollback which the server has answered survives its crash. InnoDB does not write its log
+// out for a rollback: a server that is killed within a second has the branch prepared again when it comes back, with
 // its locks, and nobody would look for it any more.
-func (d *mysqlDatabase) makeDurable(ctx context.Context, s asker) error {
+func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 	if d.flushes {
 		if err := s.exec(ctx, flushLog); err != nil {
 			return fmt.Errorf("flush InnoDB's log after a rollback: %w", err)
@@ -290,7 +289,7 @@ func (d *mysqlDatabase) makeDurable(ctx context.Context, s asker) error {
 	return pause(ctx, d.logDelay)
 }
 
-func (d *mysqlDatabase) prepared(ctx context.Context, s asker) ([]name, error) {
+func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error) {
 	rows, err := s.query(ctx, "XA RECOVER")
 	if err != nil {
 		return nil, err
@@ -317,8 +316,8 @@ func nameOfRecovered(row []any) (n name, ok bool) {
 	return nameOf(data[:length], data[length:])
 }
 
-func (d *mysqlDatabase) evict(ctx context.Context, s asker, p place, idle time.Duration) error {
-	n, err := number(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND command = 'Sleep' AND time > %d)",
+func (d *mysqlDatabase) evict(ctx context.Context, s querier, p sessionID, idle time.Duration) error {
+	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT (SELECT COUNT(*) FROM information_schema.processlist WHERE id = %d AND command = 'Sleep' AND time > %d)",
 		p.Session, int(idle.Seconds()))+onPrimary)
 	if err != nil || n == 0 {
 		return err
@@ -326,22 +325,22 @@ func (d *mysqlDatabase) evict(ctx context.Context, s asker, p place, idle time.D
 	return s.exec(ctx, d.terminate(p))
 }
 
-func (d *mysqlDatabase) interrupt(p place) string { return fmt.Sprintf("KILL QUERY %d", p.Session) }
-func (d *mysqlDatabase) terminate(p place) string { return fmt.Sprintf("KILL %d", p.Session) }
+func (d *mysqlDatabase) interrupt(p sessionID) string { return fmt.Sprintf("KILL QUERY %d", p.Session) }
+func (d *mysqlDatabase) terminate(p sessionID) string { return fmt.Sprintf("KILL %d", p.Session) }
 
-// forbids: the server itself refuses everything else that would end the branch.
-func (d *mysqlDatabase) forbids(query string) error {
+// checkInBranch: the server itself refuses everything else that would end the branch.
+func (d *mysqlDatabase) checkInBranch(query string) error {
 	if firstWord(query) == "XA" {
 		return &sqlparse.Unsupported{Reason: "an XA statement inside a global transaction", Remedy: "leave it to the data source"}
 	}
 	return nil
 }
 
-// leaves: here the server does not refuse what ends the transaction, as it does in
+// checkReadOnly: here the server does not refuse what ends the transaction, as it does in
 // a branch.
-func (d *mysqlDatabase) leaves(ctx context.Context, s asker, query string) error {
+func (d *mysqlDatabase) checkReadOnly(ctx context.Context, s querier, query string) error {
 	var mode sqlparse.Mode
-	if readsOtherwise(schema.MySQL, query) {
+	if dependsOnSQLMode(schema.MySQL, query) {
 		rows, err := s.query(ctx, "SELECT @@sql_mode")
 		if err != nil {
 			return fmt.Errorf("ask for the session's sql_mode: %w", err)
@@ -356,10 +355,10 @@ func (d *mysqlDatabase) leaves(ctx context.Context, s asker, query string) error
 		word, _, _ := strings.Cut(verb, " ")
 		switch word {
 		case "LOCK", "UNLOCK", "XA", "CALL", "EXECUTE":
-			return leaving(verb)
+			return readOnlyEscape(verb)
 		}
 		if endsTransaction(verb) || setsTransaction(word, query) {
-			return leaving(verb)
+			return readOnlyEscape(verb)
 		}
 	}
 	return nil

@@ -8,7 +8,7 @@ import (
 )
 
 // shortAnswers is a proxy that answers with the first column only.
-type shortAnswers struct{ asker }
+type shortAnswers struct{ querier }
 
 func (shortAnswers) query(context.Context, string) ([][]any, error) { return [][]any{{int64(7)}}, nil }
 

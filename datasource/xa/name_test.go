@@ -39,7 +39,7 @@ func FuzzNameOfGID(f *testing.F) {
 }
 
 func TestOrigin(t *testing.T) {
-	o := origin{Process: "p", Branch: 3, place: place{Session: 12, Server: "h:3306", User: "u@%", Since: 99}}
+	o := origin{Process: "p", Branch: 3, sessionID: sessionID{Session: 12, Server: "h:3306", User: "u@%", Since: 99}}
 	read, ok := originOf(o.String())
 	require.True(t, ok)
 	assert.Equal(t, o, read)

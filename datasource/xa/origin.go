@@ -14,11 +14,11 @@ type origin struct {
 	// branch within it.
 	Process string `json:"process"`
 	Branch  uint64 `json:"branch"`
-	place
+	sessionID
 }
 
-// place names a session of the database so that it can be looked for.
-type place struct {
+// sessionID identifies a database session, so that another can look for it.
+type sessionID struct {
 	// Session is the server's number of it.
 	Session int64 `json:"session"`
 	// Server and User are as the server calls itself and the user: MySQL shows a

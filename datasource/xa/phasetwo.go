@@ -35,18 +35,18 @@ const (
 
 // outcome is one of the two ways in which phase two can go.
 type outcome struct {
-	commit                bool
-	done, again, notFound protocol.BranchStatus
-	verb                  string
+	commit                    bool
+	done, retryable, notFound protocol.BranchStatus
+	verb                      string
 }
 
 var (
 	commitOutcome = outcome{
-		commit: true, done: protocol.BranchPhaseTwoCommitted, again: protocol.BranchPhaseTwoCommitFailedRetryable,
+		commit: true, done: protocol.BranchPhaseTwoCommitted, retryable: protocol.BranchPhaseTwoCommitFailedRetryable,
 		notFound: protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable, verb: "commit",
 	}
 	rollbackOutcome = outcome{
-		done: protocol.BranchPhaseTwoRollbacked, again: protocol.BranchPhaseTwoRollbackFailedRetryable,
+		done: protocol.BranchPhaseTwoRollbacked, retryable: protocol.BranchPhaseTwoRollbackFailedRetryable,
 		notFound: protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable, verb: "roll back",
 	}
 )
@@ -68,14 +68,14 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protocol.BranchStatus, error) {
 	n := name{order.XID, order.ID}
 	b, mine := r.branches.find(order)
-	if b != nil && !r.phaseOneOver(ctx, b, o) {
-		return o.again, fmt.Errorf("%s %v: %w", o.verb, n, errRunning)
+	if b != nil && !r.awaitPhaseOne(ctx, b, o) {
+		return o.retryable, fmt.Errorf("%s %v: %w", o.verb, n, errRunning)
 	}
 	if b != nil && r.endHeld(ctx, b, o) {
 		r.branches.forget(b)
 		return o.done, nil
 	}
-	status, err := r.endAnywhere(ctx, order, o, r.known(b, mine))
+	status, err := r.endAnywhere(ctx, order, o, r.localStateOf(b, mine))
 	if err != nil {
 		return status, fmt.Errorf("%s %v: %w", o.verb, n, wrap.Unanswered(err))
 	}
@@ -85,8 +85,8 @@ func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protoco
 	return status, nil
 }
 
-// phaseOneOver tells whether phase one has ended. To roll back, it is made to.
-func (r *Resource) phaseOneOver(ctx context.Context, b *branch, o outcome) bool {
+// awaitPhaseOne reports whether phase one has ended. For a rollback it aborts phase one.
+func (r *Resource) awaitPhaseOne(ctx context.Context, b *branch, o outcome) bool {
 	if o.commit || b.ended() {
 		return b.ended()
 	}
@@ -106,10 +106,10 @@ func (r *Resource) phaseOneOver(ctx context.Context, b *branch, o outcome) bool 
 			r.interrupt(stopping, b)
 		}
 		select {
-		case <-b.over:
+		case <-b.phaseOneDone:
 			return true
 		case <-stopping.Done():
-			return ctx.Err() == nil && r.cut(ctx, b)
+			return ctx.Err() == nil && r.terminate(ctx, b)
 		case <-ticker.C:
 		}
 	}
@@ -118,20 +118,20 @@ func (r *Resource) phaseOneOver(ctx context.Context, b *branch, o outcome) bool 
 // interrupt ends the statement that runs in phase one: it may wait for a lock as
 // long as its transaction may.
 func (r *Resource) interrupt(ctx context.Context, b *branch) {
-	err := r.borrow(ctx, func(s asker) error {
+	err := r.borrow(ctx, func(s querier) error {
 		if b.ended() { // while this waited for a connection, and so the session may serve others
 			return nil
 		}
-		return s.exec(ctx, r.db.interrupt(b.origin.place))
+		return s.exec(ctx, r.db.interrupt(b.origin.sessionID))
 	})
 	if err != nil {
 		r.cfg.Log.Warn("a statement of a branch that rolls back could not be interrupted", "xid", b.name.xid, "err", err)
 	}
 }
 
-// cut ends phase one by ending its session, unless that executes a statement: somebody reads rows there, for as long as he likes, and
-// others wait for what the branch has locked.
-func (r *Resource) cut(ctx context.Context, b *branch) bool {
+// terminate aborts phase one by killing its session, unless that executes a statement. The application may keep rows
+// open there indefinitely, while others wait for the branch's locks.
+func (r *Resource) terminate(ctx context.Context, b *branch) bool {
 	t, s := b.tx, b.tx.conn.session
 	if !s.mu.TryLock() {
 		return false
@@ -140,11 +140,11 @@ func (r *Resource) cut(ctx context.Context, b *branch) bool {
 	if b.ended() {
 		return true
 	}
-	if err := r.borrow(ctx, func(s asker) error { return s.exec(ctx, r.db.terminate(b.origin.place)) }); err != nil {
+	if err := r.borrow(ctx, func(s querier) error { return s.exec(ctx, r.db.terminate(b.origin.sessionID)) }); err != nil {
 		r.cfg.Log.Warn("the session of a branch that rolls back could not be ended", "xid", b.name.xid, "err", err)
 		return false
 	}
-	s.broken, t.ended, t.lost = true, true, errDoomed
+	s.broken, t.ended, t.abortCause = true, true, errDoomed
 	r.branches.fail(b)
 	t.op.Done(errDoomed)
 	return true
@@ -159,7 +159,7 @@ func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 	s.mu.Lock()
 	err := error(errHeld)
 	if !s.broken {
-		err = r.db.finish(ctx, s, b.name, b.origin.place, o.commit)
+		err = r.db.finish(ctx, s, b.name, b.origin.sessionID, o.commit)
 	}
 	s.mu.Unlock()
 	if err == nil {
@@ -170,8 +170,8 @@ func (r *Resource) endHeld(ctx context.Context, b *branch, o outcome) bool {
 	return false
 }
 
-// knowledge is what this process knows of a branch before it asks the database.
-type knowledge struct {
+// localState is what this process knows of a branch before it asks the database.
+type localState struct {
 	// impossible: the branch is not prepared and cannot become so any more, or it
 	// is finished.
 	impossible bool
@@ -181,39 +181,39 @@ type knowledge struct {
 	closing bool
 }
 
-func (r *Resource) known(b *branch, mine bool) knowledge {
+func (r *Resource) localStateOf(b *branch, mine bool) localState {
 	switch {
 	case !mine || b != nil && b.end == endedUnknown:
-		return knowledge{}
+		return localState{}
 	case b == nil || b.end == endedFailed || !r.db.attached():
-		return knowledge{impossible: b == nil || b.end == endedFailed || b.end == endedPrepared, prepared: b != nil && b.end == endedPrepared}
+		return localState{impossible: b == nil || b.end == endedFailed || b.end == endedPrepared, prepared: b != nil && b.end == endedPrepared}
 	}
-	return knowledge{closing: true}
+	return localState{closing: true}
 }
 
 // endAnywhere finishes a branch on a session of the resource's own. A branch
 // that is not found is finished, or never was prepared, only if the session of
 // phase one was gone before it was looked for.
-func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, k knowledge) (status protocol.BranchStatus, err error) {
+func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, k localState) (status protocol.BranchStatus, err error) {
 	n := name{order.XID, order.ID}
 	origin, _ := originOf(order.ApplicationData)
 	deadline := time.Now().Add(heldWait)
-	status = o.again
-	err = r.borrow(ctx, func(s asker) error {
+	status = o.retryable
+	err = r.borrow(ctx, func(s querier) error {
 		for {
 			late := time.Now().After(deadline) // before the look, or a process that stood still would give up on old news
-			where, err := r.whereabouts(ctx, s, order, k)
+			where, err := r.findOrigin(ctx, s, order, k)
 			if err != nil {
 				return err
 			}
-			listed, err := r.finishIfReleased(ctx, s, n, origin.place, o.commit, where)
+			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, o.commit, where)
 			switch {
-			case err == nil || errors.Is(err, errNotFound) && !listed && where == gone && !(k.prepared && r.elsewhere(ctx, s, order)):
+			case err == nil || errors.Is(err, errNotFound) && !listed && where == gone && !(k.prepared && r.maybeOtherServer(ctx, s, order)):
 				status = o.done
 				return nil
 			case !errors.Is(err, errNotFound):
 				return err
-			case !listed && (!k.closing || where == untold && late): // a server that has replaced another tells no more
+			case !listed && (!k.closing || where == presenceUnknown && late): // a server that has replaced another tells no more
 				status = o.notFound
 				return err
 			case late:
@@ -233,19 +233,19 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 // their locks.
 const detachWait = 300 * time.Millisecond
 
-// whereabouts looks for the session of phase one, if it matters. When it is gone,
+// findOrigin looks for the session of phase one, if it matters. When it is gone,
 // what it prepared may be finished by another.
-func (r *Resource) whereabouts(ctx context.Context, s asker, order rm.Branch, k knowledge) (presence, error) {
+func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k localState) (presence, error) {
 	if k.impossible {
 		return gone, nil
 	}
 	origin, ok := originOf(order.ApplicationData)
 	if !ok {
-		return untold, nil
+		return presenceUnknown, nil
 	}
-	where, err := r.db.look(ctx, s, origin.place)
+	where, err := r.db.findSession(ctx, s, origin.sessionID)
 	if err != nil {
-		return untold, fmt.Errorf("look for the session of phase one: %w", err)
+		return presenceUnknown, fmt.Errorf("look for the session of phase one: %w", err)
 	}
 	if where == gone && r.db.attached() {
 		err = pause(ctx, detachWait)
@@ -253,27 +253,28 @@ func (r *Resource) whereabouts(ctx context.Context, s asker, order rm.Branch, k 
 	return where, err
 }
 
-// elsewhere tells that the session may be on another server than phase one was, which may not have received the branch yet.
-func (r *Resource) elsewhere(ctx context.Context, s asker, order rm.Branch) bool {
+// maybeOtherServer reports that the session may be on another server than phase one was, which may not have received the
+// branch yet.
+func (r *Resource) maybeOtherServer(ctx context.Context, s querier, order rm.Branch) bool {
 	origin, _ := originOf(order.ApplicationData)
-	where, err := r.db.look(ctx, s, origin.place)
-	return err != nil || where == untold
+	where, err := r.db.findSession(ctx, s, origin.sessionID)
+	return err != nil || where == presenceUnknown
 }
 
 // evict ends the session of phase one if it is idle for longer than a prepared branch is held. Its client is gone then, and a server
 // that got no word of that, as when a machine loses power, may keep the session for hours. What it has prepared stays.
-func (r *Resource) evict(ctx context.Context, s asker, order rm.Branch, where presence) error {
+func (r *Resource) evict(ctx context.Context, s querier, order rm.Branch, where presence) error {
 	if origin, ok := originOf(order.ApplicationData); ok && where == present {
-		if err := r.db.evict(ctx, s, origin.place, max(r.cfg.Hold, 0)+heldWait); err != nil {
+		if err := r.db.evict(ctx, s, origin.sessionID, max(r.cfg.Hold, 0)+heldWait); err != nil {
 			return fmt.Errorf("%w; end it: %w", errHeld, err)
 		}
 	}
 	return errHeld
 }
 
-// finishIfReleased ends a prepared branch, unless the session of phase one is present and may still have it. When the branch is not ended
-// or not found, listed tells whether some session has it prepared.
-func (r *Resource) finishIfReleased(ctx context.Context, s asker, n name, from place, commit bool, where presence) (listed bool, err error) {
+// finishIfReleased ends a prepared branch, unless the session of phase one is present and may still have it. When the
+// branch is not ended or not found, listed reports whether some session has it prepared.
+func (r *Resource) finishIfReleased(ctx context.Context, s querier, n name, from sessionID, commit bool, where presence) (listed bool, err error) {
 	if where == present {
 		released, err := r.db.released(ctx, s, n, from)
 		if err != nil {
@@ -289,9 +290,8 @@ func (r *Resource) finishIfReleased(ctx context.Context, s asker, n name, from p
 	return r.listed(ctx, s, n)
 }
 
-// listed tells whether a branch is prepared. Its error is errNotFound if no other
-// went wrong.
-func (r *Resource) listed(ctx context.Context, s asker, n name) (bool, error) {
+// listed reports whether a branch is prepared. Its error is errNotFound if no other went wrong.
+func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) {
 	names, err := r.db.prepared(ctx, s)
 	if err != nil {
 		return false, fmt.Errorf("list the prepared branches: %w", err)
@@ -309,11 +309,10 @@ func pause(ctx context.Context, wait time.Duration) error {
 	}
 }
 
-// ruleOut makes certain that a branch of which it is unknown whether it was
-// prepared is rolled back.
-func (r *Resource) ruleOut(ctx context.Context, b *branch) error {
+// ensureRolledBack rolls back a branch that may or may not have been prepared.
+func (r *Resource) ensureRolledBack(ctx context.Context, b *branch) error {
 	order := rm.Branch{XID: b.name.xid, ID: b.name.id, ApplicationData: b.origin.String()}
-	status, err := r.endAnywhere(ctx, order, rollbackOutcome, knowledge{closing: true})
+	status, err := r.endAnywhere(ctx, order, rollbackOutcome, localState{closing: true})
 	if err == nil && status != protocol.BranchPhaseTwoRollbacked {
 		err = errNotFound
 	}

@@ -30,8 +30,8 @@ type postgresDatabase struct{}
 
 var _ database = (*postgresDatabase)(nil)
 
-func (d *postgresDatabase) check(ctx context.Context, s asker) error {
-	n, err := number(ctx, s, "SHOW max_prepared_transactions")
+func (d *postgresDatabase) check(ctx context.Context, s querier) error {
+	n, err := queryInt(ctx, s, "SHOW max_prepared_transactions")
 	if err != nil {
 		return fmt.Errorf("ask for max_prepared_transactions: %w", err)
 	}
@@ -45,34 +45,34 @@ func (d *postgresDatabase) attached() bool { return false }
 
 const postgresMicros = "(EXTRACT(epoch FROM backend_start) * 1000000)::bigint"
 
-func (d *postgresDatabase) locate(ctx context.Context, s asker) (p place, err error) {
+func (d *postgresDatabase) locate(ctx context.Context, s querier) (p sessionID, err error) {
 	rows, err := s.query(ctx, "SELECT pid, "+postgresMicros+" FROM pg_stat_activity WHERE pid = pg_backend_pid()")
 	if err != nil {
-		return place{}, err
+		return sessionID{}, err
 	}
 	if len(rows) != 1 {
-		return place{}, errors.New("the server does not report when the session began")
+		return sessionID{}, errors.New("the server does not report when the session began")
 	}
 	if p.Session, err = strconv.ParseInt(text(rows[0][0]), 10, 64); err != nil {
-		return place{}, err
+		return sessionID{}, err
 	}
 	p.Since, err = strconv.ParseInt(text(rows[0][1]), 10, 64)
 	return p, err
 }
 
-// look: other roles do not see when a session began, nor its state. A branch is registered after its transaction has begun, so one that
+// findSession: other roles do not see when a session began, nor its state. A branch is registered after its transaction has begun, so one that
 // is idle has ended phase one.
-func (d *postgresDatabase) look(ctx context.Context, s asker, p place) (presence, error) {
-	n, err := number(ctx, s, fmt.Sprintf("SELECT COUNT(*) FROM pg_stat_activity WHERE pid = %d AND (backend_start IS NULL OR %s = %d) AND state IS DISTINCT FROM 'idle'",
+func (d *postgresDatabase) findSession(ctx context.Context, s querier, p sessionID) (presence, error) {
+	n, err := queryInt(ctx, s, fmt.Sprintf("SELECT COUNT(*) FROM pg_stat_activity WHERE pid = %d AND (backend_start IS NULL OR %s = %d) AND state IS DISTINCT FROM 'idle'",
 		p.Session, postgresMicros, p.Since))
 	return presenceOf(n), err
 }
 
-func (d *postgresDatabase) released(context.Context, asker, name, place) (bool, error) {
+func (d *postgresDatabase) released(context.Context, querier, name, sessionID) (bool, error) {
 	return true, nil
 }
 
-func (d *postgresDatabase) open(ctx context.Context, s asker, opts driver.TxOptions) (bool, error) {
+func (d *postgresDatabase) open(ctx context.Context, s querier, opts driver.TxOptions) (bool, error) {
 	begin := "BEGIN"
 	if opts.Isolation != 0 {
 		level := sql.IsolationLevel(opts.Isolation)
@@ -86,13 +86,12 @@ func (d *postgresDatabase) open(ctx context.Context, s asker, opts driver.TxOpti
 	return true, s.exec(ctx, begin)
 }
 
-func (d *postgresDatabase) start(context.Context, asker, name, driver.TxOptions) error { return nil }
+func (d *postgresDatabase) start(context.Context, querier, name, driver.TxOptions) error { return nil }
 
-// prepare sends one text. Its first two statements fail in a transaction that an
-// earlier error has aborted, which PREPARE alone would answer by rolling back
-// without saying so. The division tells whether anything was written: what was
-// not needs no phase two.
-func (d *postgresDatabase) prepare(ctx context.Context, s asker, n name, _ *place) (preparation, error) {
+// prepare sends one text. Its first two statements fail in a transaction that an earlier error has aborted, which
+// PREPARE alone would answer by rolling back without saying so. The division reports whether anything was written:
+// what was not needs no phase two.
+func (d *postgresDatabase) prepare(ctx context.Context, s querier, n name, _ *sessionID) (preparation, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
 	switch state := wrap.SQLState(err); {
 	case err == nil:
@@ -114,11 +113,11 @@ func (d *postgresDatabase) prepare(ctx context.Context, s asker, n name, _ *plac
 	return refused, err
 }
 
-func (d *postgresDatabase) rollback(ctx context.Context, s asker, _ name) error {
+func (d *postgresDatabase) rollback(ctx context.Context, s querier, _ name) error {
 	return s.exec(ctx, "ROLLBACK")
 }
 
-func (d *postgresDatabase) finish(ctx context.Context, s asker, n name, _ place, commit bool) error {
+func (d *postgresDatabase) finish(ctx context.Context, s querier, n name, _ sessionID, commit bool) error {
 	verb := "ROLLBACK PREPARED "
 	if commit {
 		verb = "COMMIT PREPARED "
@@ -130,7 +129,7 @@ func (d *postgresDatabase) finish(ctx context.Context, s asker, n name, _ place,
 	return err
 }
 
-func (d *postgresDatabase) prepared(ctx context.Context, s asker) ([]name, error) {
+func (d *postgresDatabase) prepared(ctx context.Context, s querier) ([]name, error) {
 	rows, err := s.query(ctx, fmt.Sprintf("SELECT gid FROM pg_prepared_xacts WHERE database = current_database() AND gid LIKE '%d\\_%%'", formatID))
 	if err != nil {
 		return nil, err
@@ -144,13 +143,15 @@ func (d *postgresDatabase) prepared(ctx context.Context, s asker) ([]name, error
 	return names, nil
 }
 
-func (d *postgresDatabase) evict(context.Context, asker, place, time.Duration) error { return nil }
+func (d *postgresDatabase) evict(context.Context, querier, sessionID, time.Duration) error {
+	return nil
+}
 
-func (d *postgresDatabase) interrupt(p place) string {
+func (d *postgresDatabase) interrupt(p sessionID) string {
 	return fmt.Sprintf("SELECT pg_cancel_backend(%d)", p.Session)
 }
 
-func (d *postgresDatabase) terminate(p place) string {
+func (d *postgresDatabase) terminate(p sessionID) string {
 	return fmt.Sprintf("SELECT pg_terminate_backend(%d)", p.Session)
 }
 
@@ -158,9 +159,9 @@ func (d *postgresDatabase) terminate(p place) string {
 // statements, and calls.
 var notifies = regexp.MustCompile(`(?i)(^|;)(\s|/\*.*?\*/|--.*\n)*(LISTEN|UNLISTEN|NOTIFY)\s|\bpg_notify\s*\(`)
 
-// forbids what would end the transaction behind our back, and what PostgreSQL does
-// not prepare: in a branch that writes nothing it would come true at once.
-func (d *postgresDatabase) forbids(query string) error {
+// checkInBranch refuses what would end the transaction unnoticed, and what PostgreSQL does not prepare: in a branch
+// that writes nothing it would take effect at once.
+func (d *postgresDatabase) checkInBranch(query string) error {
 	if notifies.MatchString(query) {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
 			Remedy: "notify when it has committed, such as in a tm.Hook's AfterCommit"}
@@ -184,12 +185,12 @@ func (d *postgresDatabase) forbids(query string) error {
 	return nil
 }
 
-// leaves: the transaction could also be made one that writes.
-func (d *postgresDatabase) leaves(_ context.Context, _ asker, query string) error {
+// checkReadOnly: the transaction could also be made one that writes.
+func (d *postgresDatabase) checkReadOnly(_ context.Context, _ querier, query string) error {
 	if setsTransaction(firstWord(query), query) {
-		return leaving("SET TRANSACTION")
+		return readOnlyEscape("SET TRANSACTION")
 	}
-	return d.forbids(query)
+	return d.checkInBranch(query)
 }
 
 func (d *postgresDatabase) explain(err error) error { return err }

@@ -43,7 +43,7 @@ func (r *Resource) ID() string { return r.cfg.ResourceID }
 // BranchType is XA.
 func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeXA }
 
-// Closed tells that the data source was closed: it may be opened again.
+// Closed reports whether the data source was closed, so that it may be opened again.
 func (r *Resource) Closed() bool { return r.closed.Load() }
 
 // Connector opens connections that take part in global transactions. Close it
@@ -69,7 +69,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), pool: sql.OpenDB(inner)}
 	r.probing = make(chan struct{}, 1)
 	r.pool.SetMaxOpenConns(phaseTwoConns)
-	err = r.borrow(ctx, func(s asker) error { return r.db.check(ctx, s) })
+	err = r.borrow(ctx, func(s querier) error { return r.db.check(ctx, s) })
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.pool.Close())
 	}
@@ -131,9 +131,8 @@ func (r *Resource) conn(s *session) driver.Conn {
 // Driver is the wrapped driver.
 func (c *Connector) Driver() driver.Driver { return c.inner.Driver() }
 
-// Close ends phase two here and closes its connections, and with them the
-// wrapped connector. Branches that are prepared stay so: other processes get
-// their orders. It waits for the driver for at most five seconds.
+// Close ends phase two here and closes its connections, and with them the wrapped connector. Branches that are
+// prepared stay so: other processes get their phase-two requests. It waits for the driver for at most five seconds.
 func (c *Connector) Close() error {
 	c.closing.Do(func() {
 		c.res.closed.Store(true)
@@ -164,7 +163,7 @@ const borrowAttempts = 3
 
 // borrow runs work on a session of the resource's own pool, and again on another
 // one when nothing could be sent on it.
-func (r *Resource) borrow(ctx context.Context, work func(asker) error) (err error) {
+func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err error) {
 	for range borrowAttempts {
 		var c *sql.Conn
 		if c, err = r.pool.Conn(ctx); err != nil {

@@ -23,7 +23,7 @@ type session struct {
 	// stale are the statements that were closed while the session was detached. Only its connection uses the list.
 	stale []driver.Stmt
 	// at is where the session is, once it is known.
-	at *place
+	at *sessionID
 	// reading counts the rows that are open: the connection is theirs meanwhile.
 	reading int
 	// broken: the session is in an unknown state and must be closed.

@@ -29,14 +29,13 @@ type localTx struct {
 	joined   *localTx
 	// branch is what the transaction is to the coordinator, nil when it is none.
 	branch *branch
-	others *others
+	guard  *atGuard
 	// began is when the branch was registered, or shortly before.
 	began time.Time
-	// open: the session is in the branch's transaction. ended: it is no more, of
-	// which lost says why.
-	open  bool
-	ended bool
-	lost  error
+	// open: the session is in the branch's transaction. ended: it has left it, and abortCause says why.
+	open       bool
+	ended      bool
+	abortCause error
 	// op makes the global commit wait, from the first write on. lastErr is the error of the last statement.
 	op      *inflight.Op
 	lastErr error
@@ -71,7 +70,7 @@ func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 	if err != nil {
 		// The session is in autocommit mode now, so later statements must not reach it.
 		err = fmt.Errorf("%w: it could not join %s: %w", ErrMustRollBack, x, wrap.NotRepeatable(err))
-		t.joined = &localTx{conn: c, xid: x, ended: true, lost: err}
+		t.joined = &localTx{conn: c, xid: x, ended: true, abortCause: err}
 		c.tx = t.joined
 	}
 	return err
@@ -97,7 +96,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err := (name{xid: x}).check(); err != nil {
 		return nil, err
 	}
-	apart, err := r.keepApart(ctx, x)
+	apart, err := r.newATGuard(ctx, x)
 	if err != nil {
 		return nil, err
 	}
@@ -114,7 +113,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err != nil {
 		return nil, err
 	}
-	t.others, t.began, t.open = apart, time.Now(), opened
+	t.guard, t.began, t.open = apart, time.Now(), opened
 	t.branch = r.branches.begin(t, x, *c.at)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
@@ -132,7 +131,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	t.open = true
 	if t.branch.doomed.Load() {
 		t.undo(ctx)
-		return nil, t.lost
+		return nil, t.abortCause
 	}
 	c.tx = t
 	return t, nil
@@ -146,7 +145,7 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	defer s.mu.Unlock()
 	defer func() { t.lastErr = err }()
 	if t.plain != nil {
-		if err := r.db.leaves(ctx, s, st.query); err != nil {
+		if err := r.db.checkReadOnly(ctx, s, st.query); err != nil {
 			return err
 		}
 		return work()
@@ -154,13 +153,13 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	if err := t.usable(ctx); err != nil {
 		return err
 	}
-	if err := r.db.forbids(st.query); err != nil {
+	if err := r.db.checkInBranch(st.query); err != nil {
 		return err
 	}
 	if err := t.track(st); err != nil {
 		return err
 	}
-	if err := t.others.note(ctx, t, st.query); err != nil {
+	if err := t.guard.addTables(ctx, t, st.query); err != nil {
 		return err
 	}
 	if err := t.watch(ctx, st, work); err != nil {
@@ -173,15 +172,15 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	return nil
 }
 
-// usable tells whether the branch may go on. The caller holds the session.
+// usable reports whether the branch may go on. The caller holds the session.
 func (t *localTx) usable(ctx context.Context) error {
 	if !t.ended && t.branch.doomed.Load() && t.conn.reading == 0 {
 		t.undo(ctx)
 	}
-	return t.lost
+	return t.abortCause
 }
 
-// errDoomed is why a branch that phase two was ordered for is not prepared.
+// errDoomed is why a branch is not prepared after its phase-two request has arrived.
 var errDoomed = fmt.Errorf("%w: it is rolling back, and the local transaction was rolled back with it", rm.ErrNotActive)
 
 // undo rolls back a branch that is not prepared, and ends phase one. The caller
@@ -194,9 +193,9 @@ func (t *localTx) undo(ctx context.Context) {
 	defer cancel()
 	s := t.conn.session
 	t.ended = true
-	t.lost = fmt.Errorf("%w: it was rolled back", ErrMustRollBack)
+	t.abortCause = fmt.Errorf("%w: it was rolled back", ErrMustRollBack)
 	if t.branch.doomed.Load() {
-		t.lost = errDoomed
+		t.abortCause = errDoomed
 		t.op.Done(errDoomed)
 	}
 	switch {
@@ -209,8 +208,8 @@ func (t *localTx) undo(ctx context.Context) {
 	t.conn.res.branches.fail(t.branch)
 }
 
-// owned are rows of a branch; until they are closed the session is theirs.
-func (t *localTx) owned(ctx context.Context, rows driver.Rows) driver.Rows {
+// trackRows reserves the session for a branch's rows until they are closed.
+func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 	s := t.conn.session
 	s.reading++
 	return wrap.Owned(rows, func(error) error {
@@ -243,7 +242,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	// Once it is begun the caller cannot stop it half-way.
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
 	defer cancel()
-	if err := t.others.check(work, t); err != nil {
+	if err := t.guard.check(work, t); err != nil {
 		return t.failed(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
 	var how preparation
@@ -268,8 +267,8 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	return t.unanswered(ctx, err)
 }
 
-// elapsed is how long ago the branch was registered. While the machine sleeps, as a virtual one may for hours, the clock that nobody can
-// set stands still.
+// elapsed is how long ago the branch was registered. While the machine sleeps, as a virtual one may for hours, the
+// monotonic clock stands still.
 func (t *localTx) elapsed() time.Duration {
 	return max(time.Since(t.began), time.Since(t.began.Round(0)))
 }
@@ -313,7 +312,7 @@ func (t *localTx) prepared(ctx context.Context) error {
 	if r.db.attached() {
 		c.detach(t.branch)
 	}
-	close(t.branch.over)
+	close(t.branch.phaseOneDone)
 	return nil
 }
 
@@ -327,8 +326,8 @@ func (t *localTx) unanswered(ctx context.Context, cause error) error {
 	cause = wrap.NotRepeatable(cause)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
-	if err := r.ruleOut(ctx, t.branch); err != nil {
-		close(t.branch.over) // phase two settles it
+	if err := r.ensureRolledBack(ctx, t.branch); err != nil {
+		close(t.branch.phaseOneDone) // phase two settles it
 		return fmt.Errorf("%w: prepare %v: %w (and %w)", ErrOutcomeUnknown, t.branch.name, cause, err)
 	}
 	r.branches.fail(t.branch)

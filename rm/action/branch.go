@@ -14,8 +14,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ErrNoTransaction: phase one was called with a context that carries no global
-// transaction, so nothing would ever end its branch.
+// ErrNoTransaction means that phase one was called with a context that carries no global transaction, so nothing
+// would ever end its branch.
 var ErrNoTransaction = errors.New("no global transaction in the context; call it inside tm.Run, with the context that Run gives")
 
 type branchKey struct{}

@@ -36,7 +36,7 @@ const (
 // reserved are the names that an argument's fields must not have.
 var reserved = []string{keyStartTime, keyHost, keyAction, keyFenced, keyTry, keyConfirm, keyCancel, keyArgument}
 
-// Environment is what the action context says beside the argument.
+// Environment is the metadata that an action context holds beside the argument.
 type Environment struct {
 	// Action is the resource id.
 	Action string
@@ -184,8 +184,8 @@ func decode[T any](c Context, options phasetwo.Options) (arg T, err error) {
 	return arg, nil
 }
 
-// takesFields tells whether encoding/json fills a type field by field, and none of
-// its fields with what is Seata's own: it does not mind the case of letters.
+// takesFields reports whether encoding/json fills a type field by field, and none of its fields with what is Seata's
+// own: it does not mind the case of letters.
 func takesFields(t reflect.Type) bool {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()

@@ -15,31 +15,28 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Retry says how a function of phase two is repeated. The zero value calls it
-// once for each order and leaves the repetition to the coordinator, which never
-// gives up.
+// Retry is the retry policy of a phase-two function. The zero value calls it once for each phase-two request, and
+// leaves retries to the coordinator, which never gives up.
 type Retry struct {
-	// Attempts is how often one order calls the function before it is answered as
-	// failed. The coordinator gives the order again later. Default 1.
+	// Attempts is how often the function is called before the phase-two request fails. The coordinator retries the
+	// request later. Default 1.
 	Attempts int
 	// Wait is the pause after the first failed call; it doubles with each.
 	// Default 100 ms.
 	Wait time.Duration
-	// GiveUpAfter, when not 0, is how long after the try a failure counts as
-	// Unretryable: the coordinator stops, and somebody has to look. The times are
-	// those of the hosts' clocks.
+	// GiveUpAfter, when not 0, is how long after the try a failure counts as Unretryable: the coordinator stops, and
+	// an operator must intervene. The times are those of the hosts' clocks.
 	GiveUpAfter time.Duration
 }
 
-// Policy is how a function of phase two is called.
+// Policy is how a phase-two function is called.
 type Policy struct {
-	// Timeout ends the context of one call. Zero leaves the coordinator client's
-	// bound for a whole order.
+	// Timeout bounds one call. With zero, only the client's OrderTimeout for the whole phase-two request applies.
 	Timeout time.Duration
 	Retry   Retry
 }
 
-// Validate answers what cannot be meant.
+// Validate returns an error if the policy is invalid.
 func (p Policy) Validate() error {
 	switch {
 	case p.Timeout < 0:
@@ -50,9 +47,8 @@ func (p Policy) Validate() error {
 	return nil
 }
 
-// Obey carries out an order for branch b: it decodes the argument and calls fn.
-// Data that does not decode counts as retryable: the next version of the program
-// may read it.
+// Obey handles a phase-two request for branch b: it decodes the argument and calls fn. Data that does not decode
+// counts as retryable: the next version of the program may read it.
 func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Context, T) error) error {
 	c, err := Parse(b.ApplicationData)
 	if err != nil {
@@ -67,10 +63,10 @@ func Obey[T any](ctx context.Context, p Policy, b rm.Branch, fn func(context.Con
 	if p.Retry.GiveUpAfter > 0 {
 		started = c.Started()
 	}
-	return p.repeat(WithBranch(xid.Settling(ctx, b.XID), b), started, func(ctx context.Context) error { return fn(ctx, arg) })
+	return p.retry(WithBranch(xid.Settling(ctx, b.XID), b), started, func(ctx context.Context) error { return fn(ctx, arg) })
 }
 
-func (p Policy) repeat(ctx context.Context, started time.Time, fn func(context.Context) error) error {
+func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Context) error) error {
 	first := cmp.Or(p.Retry.Wait, 100*time.Millisecond)
 	for attempt := 1; ; attempt++ {
 		err := p.once(ctx, fn)
@@ -79,7 +75,7 @@ func (p Policy) repeat(ctx context.Context, started time.Time, fn func(context.C
 			return err
 		}
 		if attempt >= p.Retry.Attempts || !pause(ctx, backoff.Delay(attempt-1, first, math.MaxInt64)) {
-			return p.judge(err, started)
+			return p.applyGiveUp(err, started)
 		}
 	}
 }
@@ -93,8 +89,8 @@ func (p Policy) once(ctx context.Context, fn func(context.Context) error) error 
 	return fn(ctx)
 }
 
-// judge gives up where the policy says so.
-func (p Policy) judge(err error, started time.Time) error {
+// applyGiveUp marks an error as unretryable once Retry.GiveUpAfter has passed.
+func (p Policy) applyGiveUp(err error, started time.Time) error {
 	if age := time.Since(started); p.Retry.GiveUpAfter > 0 && !started.IsZero() && age > p.Retry.GiveUpAfter {
 		return Unretryable(fmt.Errorf("given up %v after the try: %w", age.Round(time.Millisecond), err))
 	}
@@ -117,9 +113,8 @@ type unretryable struct{ error }
 
 func (u unretryable) Unwrap() error { return u.error }
 
-// Unretryable marks an error of a function of phase two as one that no repetition
-// can fix. The coordinator then stops, keeps the transaction with the error's
-// text, and somebody has to look. It returns nil for nil.
+// Unretryable marks an error of a phase-two function as one that no retry can fix. The coordinator then stops, keeps
+// the transaction with the error's text, and an operator must intervene. It returns nil for nil.
 func Unretryable(err error) error {
 	if err == nil {
 		return nil
@@ -127,7 +122,7 @@ func Unretryable(err error) error {
 	return unretryable{err}
 }
 
-// Status chooses the answer to an order by how its function went.
+// Status maps a function's error to the status of a phase-two response.
 func Status(err error, done, retryable, stop protocol.BranchStatus) protocol.BranchStatus {
 	var final unretryable
 	switch {
@@ -139,13 +134,13 @@ func Status(err error, done, retryable, stop protocol.BranchStatus) protocol.Bra
 	return retryable
 }
 
-// CommitStatus is the answer to an order to commit.
+// CommitStatus returns the status that answers a commit request.
 func CommitStatus(err error) protocol.BranchStatus {
 	return Status(err, protocol.BranchPhaseTwoCommitted,
 		protocol.BranchPhaseTwoCommitFailedRetryable, protocol.BranchPhaseTwoCommitFailedUnretryable)
 }
 
-// RollbackStatus is the answer to an order to roll back.
+// RollbackStatus returns the status that answers a rollback request.
 func RollbackStatus(err error) protocol.BranchStatus {
 	return Status(err, protocol.BranchPhaseTwoRollbacked,
 		protocol.BranchPhaseTwoRollbackFailedRetryable, protocol.BranchPhaseTwoRollbackFailedUnretryable)

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// ErrRolledBack: phase one was still running when the coordinator ordered its branch rolled back,
-// so its context was ended.
+// ErrRolledBack means that phase one was still running when the coordinator requested its branch's rollback, so its
+// context was ended.
 var ErrRolledBack = errors.New("the global transaction was rolled back meanwhile")
 
 // Running knows the branches of an action whose phase one runs in this process. A phase one that
@@ -21,10 +21,10 @@ var ErrRolledBack = errors.New("the global transaction was rolled back meanwhile
 // zero value is ready for use.
 type Running struct {
 	mu   sync.Mutex
-	ends map[place][]*context.CancelCauseFunc
+	ends map[branchID][]*context.CancelCauseFunc
 }
 
-type place struct {
+type branchID struct {
 	xid string
 	id  int64
 }
@@ -34,11 +34,11 @@ type place struct {
 // need it; the end of ctx releases it.
 func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error) error {
 	b, _ := BranchFrom(ctx)
-	at := place{b.XID, b.ID}
+	at := branchID{b.XID, b.ID}
 	ctx, end := context.WithCancelCause(ctx)
 	r.mu.Lock()
 	if r.ends == nil {
-		r.ends = make(map[place][]*context.CancelCauseFunc)
+		r.ends = make(map[branchID][]*context.CancelCauseFunc)
 	}
 	r.ends[at] = append(r.ends[at], &end) // a caller may try one branch twice
 	r.mu.Unlock()
@@ -61,7 +61,7 @@ func (r *Running) Run(ctx context.Context, phaseOne func(context.Context) error)
 func (r *Running) End(b rm.Branch) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, end := range r.ends[place{b.XID, b.ID}] {
+	for _, end := range r.ends[branchID{b.XID, b.ID}] {
 		(*end)(ErrRolledBack)
 	}
 }

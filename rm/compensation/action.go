@@ -11,11 +11,11 @@ import (
 	"github.com/qiao-tx/qiao/rm/action"
 )
 
-// ErrNoTransaction: Call was called with a context that carries no global
-// transaction, so nothing would ever compensate it.
+// ErrNoTransaction means that Call was called with a context that carries no global transaction, so nothing would
+// ever compensate it.
 var ErrNoTransaction = action.ErrNoTransaction
 
-// Retry says how Compensate is repeated; see action.Retry.
+// Retry says how Compensate is retried; see action.Retry.
 type Retry = action.Retry
 
 // Action is a business call with an argument of type T and a result of type R.
@@ -36,9 +36,8 @@ type Action[T, R any] struct {
 	// may be called although Call has not run. What Call found out, Compensate
 	// learns by action.Share.
 	Compensate func(ctx context.Context, arg T) error
-	// CallTimeout ends the context of a Call; zero leaves it the transaction's
-	// time-out. Timeout ends that of one Compensate; zero leaves it the client's
-	// OrderTimeout. Retry says how Compensate is repeated.
+	// CallTimeout ends the context of a Call; zero leaves it the transaction's time-out. Timeout ends that of one
+	// Compensate; zero leaves it the client's OrderTimeout. Retry says how Compensate is retried.
 	CallTimeout, Timeout time.Duration
 	Retry                Retry
 	// Fenced tells peers that serve the same call that its branches are recorded
@@ -69,10 +68,9 @@ type Handle[T, R any] struct {
 	running     *action.Running
 }
 
-// Register makes the action known to the coordinator, which can then ask this
-// process to compensate its branches. Register an action once, when the process
-// starts, also in processes that never call it. Errors are those of
-// rm.Coordinator.RegisterResource; the call may be repeated.
+// Register makes the action known to the coordinator, which can then ask this process to compensate its branches.
+// Register an action once, when the process starts, also in processes that never call it. Errors are those of
+// rm.Coordinator.RegisterResource; the call is safe to retry.
 func Register[T, R any](ctx context.Context, c rm.Coordinator, a Action[T, R]) (*Handle[T, R], error) {
 	running := new(action.Running)
 	err := a.validate()
@@ -119,8 +117,7 @@ func (h *Handle[T, R]) call(ctx context.Context, arg T) (result R, err error) {
 	return result, err
 }
 
-// Unretryable marks an error of Compensate as one that no repetition can fix;
-// see action.Unretryable.
+// Unretryable marks an error of Compensate as one that no retry can fix; see action.Unretryable.
 func Unretryable(err error) error { return action.Unretryable(err) }
 
 // resource hands phase two to the compensation.

@@ -12,11 +12,11 @@ import (
 	"github.com/qiao-tx/qiao/rm/action"
 )
 
-// ErrNoTransaction: Try was called with a context that carries no global
-// transaction, so nothing would ever confirm or cancel it.
+// ErrNoTransaction means that Try was called with a context that carries no global transaction, so nothing would ever
+// confirm or cancel it.
 var ErrNoTransaction = action.ErrNoTransaction
 
-// Retry says how Confirm and Cancel are repeated; see action.Retry.
+// Retry says how Confirm and Cancel are retried; see action.Retry.
 type Retry = action.Retry
 
 // Action is a TCC participant with an argument of type T. T must survive
@@ -40,9 +40,9 @@ type Action[T any] struct {
 	// Cancel gives the reservation back, with the rules of Confirm. It may be
 	// called although Try has not run.
 	Cancel func(ctx context.Context, arg T) error
-	// TryTimeout ends the context of a Try, at the latest when it returns; zero leaves it the
-	// transaction's time-out. Timeout ends that of one call of Confirm or Cancel; zero leaves it
-	// the client's OrderTimeout. Retry says how these two are repeated.
+	// TryTimeout ends the context of a Try, at the latest when it returns; zero leaves it the transaction's time-out.
+	// Timeout ends that of one call of Confirm or Cancel; zero leaves it the client's OrderTimeout. Retry says how
+	// these two are retried.
 	TryTimeout, Timeout time.Duration
 	Retry               Retry
 	// Fenced tells peers that serve the same action that its branches are
@@ -75,10 +75,9 @@ type Handle[T any] struct {
 	tries       *tries
 }
 
-// Register makes the action known to the coordinator, which can then ask this
-// process to confirm and cancel its branches. Register an action once, when the
-// process starts, also in processes that never call its Try. Errors are those
-// of rm.Coordinator.RegisterResource; the call may be repeated.
+// Register makes the action known to the coordinator, which can then ask this process to confirm and cancel its
+// branches. Register an action once, when the process starts, also in processes that never call its Try. Errors are
+// those of rm.Coordinator.RegisterResource; the call is safe to retry.
 func Register[T any](ctx context.Context, c rm.Coordinator, a Action[T]) (*Handle[T], error) {
 	if err := a.validate(); err != nil {
 		return nil, err
@@ -142,9 +141,8 @@ func BranchFrom(ctx context.Context) (b rm.Branch, ok bool) { return action.Bran
 // Share replaces the argument that Confirm and Cancel will get; see action.Share.
 func Share[T any](ctx context.Context, arg T) error { return action.Share(ctx, arg) }
 
-// Unretryable marks an error of Confirm or Cancel as one that no repetition can
-// fix. The coordinator then stops, keeps the transaction with the error's text,
-// and somebody has to look. It returns nil for nil.
+// Unretryable marks an error of Confirm or Cancel as one that no retry can fix. The coordinator then stops, keeps the
+// transaction with the error's text, and an operator must intervene. It returns nil for nil.
 func Unretryable(err error) error { return action.Unretryable(err) }
 
 // resource hands phase two to the action's functions.

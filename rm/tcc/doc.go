@@ -5,7 +5,6 @@
 // coordinator stores the try's argument, in Java Seata's format, and passes it to confirm or cancel, which may run
 // in another process.
 //
-// Confirm and cancel may be called more than once, and cancel also for a try
-// that never ran or still runs. Package fence takes care of that for actions on
-// an SQL database; others must see to it themselves.
+// Confirm and cancel may be called more than once, and cancel also for a try that never ran or still runs. Package
+// fence takes care of that for actions on an SQL database; others must handle it themselves.
 package tcc

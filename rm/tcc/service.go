@@ -59,8 +59,8 @@ var errFalse = errors.New("it returned false")
 // ServiceHandle is a registered Service.
 type ServiceHandle struct {
 	handle *Handle[fields]
-	// takes is the type of the parameter; nil takes any.
-	takes reflect.Type
+	// paramType is the type of the parameter; nil takes any.
+	paramType reflect.Type
 }
 
 // fields are the entries of an action context.
@@ -86,25 +86,25 @@ func RegisterService(ctx context.Context, c rm.Coordinator, service any) (*Servi
 		if err != nil {
 			return nil, fmt.Errorf("register TCC service %T: %w", service, err)
 		}
-		s, takes = tagged, tagged.takes
+		s, takes = tagged, tagged.paramType
 	}
 	handle, err := Register(ctx, c, Action[fields]{
 		Name: s.GetActionName(),
 		Try: func(ctx context.Context, _ fields) error {
-			return truth(s.Prepare(ctx, ctx.Value(paramsKey{})))
+			return falseAsError(s.Prepare(ctx, ctx.Value(paramsKey{})))
 		},
-		Confirm: func(ctx context.Context, f fields) error { return truth(s.Commit(ctx, contextOf(ctx, f))) },
-		Cancel:  func(ctx context.Context, f fields) error { return truth(s.Rollback(ctx, contextOf(ctx, f))) },
+		Confirm: func(ctx context.Context, f fields) error { return falseAsError(s.Commit(ctx, contextOf(ctx, f))) },
+		Cancel:  func(ctx context.Context, f fields) error { return falseAsError(s.Rollback(ctx, contextOf(ctx, f))) },
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &ServiceHandle{handle: handle, takes: takes}, nil
+	return &ServiceHandle{handle: handle, paramType: takes}, nil
 }
 
 type paramsKey struct{}
 
-func truth(ok bool, err error) error {
+func falseAsError(ok bool, err error) error {
 	if err == nil && !ok {
 		return errFalse
 	}
@@ -123,8 +123,8 @@ func contextOf(ctx context.Context, f fields) *BusinessActionContext {
 // such as a number, has no entries, and reaches the service's prepare alone.
 func (h *ServiceHandle) Prepare(ctx context.Context, params any) error {
 	name := h.handle.action.Name
-	if h.takes != nil && (params == nil || !reflect.TypeOf(params).AssignableTo(h.takes)) {
-		return fmt.Errorf("prepare of TCC service %q: it takes a %s, not a %T", name, h.takes, params)
+	if h.paramType != nil && (params == nil || !reflect.TypeOf(params).AssignableTo(h.paramType)) {
+		return fmt.Errorf("prepare of TCC service %q: it takes a %s, not a %T", name, h.paramType, params)
 	}
 	f, err := fieldsOf(params)
 	if err != nil {

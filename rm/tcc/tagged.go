@@ -10,7 +10,7 @@ import (
 // tagged is a Service that is a struct of functions.
 type tagged struct {
 	name                      string
-	takes                     reflect.Type
+	paramType                 reflect.Type
 	prepare, commit, rollback reflect.Value
 }
 
@@ -59,7 +59,7 @@ func parseTagged(service any) (*tagged, error) {
 	if s.name == "" {
 		return nil, fmt.Errorf("no field has the tag `%s:\"name\"`, which names the action", tagName)
 	}
-	s.takes = s.prepare.Type().In(1)
+	s.paramType = s.prepare.Type().In(1)
 	return s, nil
 }
 

@@ -89,7 +89,8 @@ func serve(rpc string, handlers map[string]any) (remote, error) {
 	return at, nil
 }
 
-// published tells whether all services are published. An open port does not show that: it opens with the first service.
+// published reports whether all services are published. An open port does not show that: it opens with the first
+// service.
 func published(srv *server.Server, handlers map[string]any) bool {
 	for name := range handlers {
 		if !srv.GetServiceOptionsByInterfaceName(name).IsExport() {
@@ -99,7 +100,7 @@ func published(srv *server.Server, handlers map[string]any) bool {
 	return true
 }
 
-// answers tells whether the server accepts connections.
+// answers reports whether the server accepts connections.
 func (r remote) answers() bool {
 	conn, err := net.Dial("tcp", r.address)
 	return err == nil && conn.Close() == nil

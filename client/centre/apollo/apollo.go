@@ -32,7 +32,7 @@ const (
 	contentKey = "content"
 )
 
-// App is an application in Apollo. It may be used concurrently.
+// App is an application in Apollo. It is safe for concurrent use.
 type App struct {
 	cfg     Config
 	servers []*webapi.Server
@@ -47,8 +47,8 @@ func New(cfg Config) (*App, error) {
 	return &App{cfg, servers}, nil
 }
 
-// Close disconnects from Apollo; what still waits for an answer fails. Close the Client that uses the App first. It may
-// be repeated.
+// Close disconnects from Apollo; pending requests fail. Close the Client that uses the App first. It may be called
+// more than once.
 func (a *App) Close() error {
 	for _, s := range a.servers {
 		s.Close()
@@ -63,8 +63,8 @@ func (a *App) Centre(namespace string) centre.Complete {
 	return &source{app: a, namespace: cmp.Or(namespace, DefaultNamespace)}
 }
 
-// ask asks a config service, with a signature if the application has an access key.
-func (a *App) ask(ctx context.Context, s *webapi.Server, q webapi.Question, answer any) error {
+// call asks a config service, with a signature if the application has an access key.
+func (a *App) call(ctx context.Context, s *webapi.Server, q webapi.Question, answer any) error {
 	if a.cfg.Secret != "" {
 		q.Header = signature(a.cfg.AppID, a.cfg.Secret, q.Target(), time.Now())
 	}
@@ -93,8 +93,8 @@ func signature(appID, secret, target string, now time.Time) http.Header {
 type source struct {
 	app       *App
 	namespace string
-	// news is what Apollo said last of a change. A config service that has not heard of it reads its database anew.
-	news atomic.Pointer[json.RawMessage]
+	// lastChange is Apollo's latest notification. A config service that has not seen it reads its database again.
+	lastChange atomic.Pointer[json.RawMessage]
 }
 
 // String implements centre.Source.
@@ -103,24 +103,24 @@ func (s *source) String() string {
 	return fmt.Sprintf("Apollo %s %s/%s/%s", strings.Join(cfg.Servers, ","), cfg.AppID, cfg.Cluster, s.namespace)
 }
 
-// isText tells whether the namespace is one text.
+// isText reports whether the namespace is one text.
 func (s *source) isText() bool {
 	return slices.Contains([]string{".yml", ".yaml", ".json", ".xml", ".txt"}, path.Ext(s.namespace))
 }
 
 // items returns what the namespace has, from one config service.
 func (s *source) items(ctx context.Context, from *webapi.Server) (map[string]string, error) {
-	if !named.MatchString(s.namespace) {
+	if !validName.MatchString(s.namespace) {
 		return nil, errors.New("the name of a namespace has letters, digits and - _ . only")
 	}
 	q := webapi.Question{Method: http.MethodGet, Path: "/configs/" + s.app.cfg.AppID + "/" + s.app.cfg.Cluster + "/" + s.namespace}
-	if news := s.news.Load(); news != nil {
+	if news := s.lastChange.Load(); news != nil {
 		q.Query = url.Values{"messages": {string(*news)}}
 	}
 	var a struct {
 		Configurations map[string]string `json:"configurations"`
 	}
-	err := s.app.ask(ctx, from, q, &a)
+	err := s.app.call(ctx, from, q, &a)
 	if webapi.Refused(err, http.StatusNotFound) { // nothing has been released there
 		return nil, nil
 	}
@@ -179,7 +179,7 @@ type notification struct {
 	Messages  json.RawMessage `json:"messages,omitempty"`
 }
 
-// watch asks one config service until something goes wrong. It returns whether it had begun.
+// watch asks one config service until something goes wrong. It reports whether it had begun.
 func (s *source) watch(ctx context.Context, from *webapi.Server, changed func()) (begun bool) {
 	if _, err := s.items(ctx, from); err != nil { // who asks for news waits, also if there is nothing yet
 		return false // Read says why
@@ -191,7 +191,7 @@ func (s *source) watch(ctx context.Context, from *webapi.Server, changed func())
 			return true
 		}
 		var news []notification
-		err = s.app.ask(ctx, from, webapi.Question{Method: http.MethodGet, Path: "/notifications/v2", Wait: pollFor, Query: url.Values{
+		err = s.app.call(ctx, from, webapi.Question{Method: http.MethodGet, Path: "/notifications/v2", Wait: pollFor, Query: url.Values{
 			"appId": {s.app.cfg.AppID}, "cluster": {s.app.cfg.Cluster}, "notifications": {string(about)},
 		}}, &news)
 		if err != nil && !webapi.Refused(err, http.StatusNotModified) {
@@ -199,7 +199,7 @@ func (s *source) watch(ctx context.Context, from *webapi.Server, changed func())
 		}
 		for _, n := range news {
 			known = n.ID
-			s.news.Store(&n.Messages)
+			s.lastChange.Store(&n.Messages)
 			changed()
 		}
 	}

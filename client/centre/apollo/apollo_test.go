@@ -153,7 +153,7 @@ func recorded(t *testing.T, s anyServer) {
 		if query != nil {
 			into = &list
 		}
-		err := a.ask(t.Context(), a.servers[0], webapi.Question{Method: http.MethodGet, Path: path, Query: query, Wait: time.Minute}, into)
+		err := a.call(t.Context(), a.servers[0], webapi.Question{Method: http.MethodGet, Path: path, Query: query, Wait: time.Minute}, into)
 		got := answer{Status: http.StatusOK}
 		for _, status := range []int{http.StatusNotFound, http.StatusNotModified} {
 			if webapi.Refused(err, status) {

@@ -20,7 +20,7 @@ const (
 	DefaultNamespace = "application"
 )
 
-// Config says where Apollo is, and whose settings are meant there. Only Servers is required.
+// Config locates Apollo and the application in it. Only Servers is required.
 type Config struct {
 	// Servers are Apollo's config services, each host:port or a URL such as https://apollo.internal. The address of a
 	// meta server will do, as each config service is one.
@@ -37,7 +37,7 @@ type Config struct {
 }
 
 // CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type apollo), and the namespace for App.Centre. See package file for the forms of files.
+// (config.type apollo), and the namespace for App.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, namespace string, err error) {
 	get, err := file.CentreSettingsAt(path, "apollo", "apolloConfigService", "apolloMeta")
 	return Config{
@@ -46,14 +46,14 @@ func CentreFromFile(path string) (cfg Config, namespace string, err error) {
 	}, get("namespace"), err
 }
 
-// named is what Apollo allows as a name.
-var named = regexp.MustCompile(`^[0-9a-zA-Z_-][0-9a-zA-Z_.-]*$`)
+// validName is what Apollo allows as a name.
+var validName = regexp.MustCompile(`^[0-9a-zA-Z_-][0-9a-zA-Z_.-]*$`)
 
 // withDefaults returns a checked copy of cfg without zero values, and the config services.
 func (cfg Config) withDefaults() (Config, []*webapi.Server, error) {
 	cfg.AppID, cfg.Cluster = cmp.Or(cfg.AppID, DefaultAppID), cmp.Or(cfg.Cluster, DefaultCluster)
 	for _, name := range []string{cfg.AppID, cfg.Cluster} {
-		if !named.MatchString(name) {
+		if !validName.MatchString(name) {
 			return cfg, nil, fmt.Errorf("apollo: application and cluster %q: want letters, digits and - _ . only", name)
 		}
 	}

@@ -4,5 +4,5 @@
 // setting is an item of one namespace, as in Java Seata (org.apache.seata.config.apollo.ApolloConfiguration).
 //
 // Apollo's own Go client, agollo, keeps one configuration for the whole process and brings the readers of seven file
-// formats along; the three questions asked here need neither.
+// formats along; the three requests made here need neither.
 package apollo

@@ -173,7 +173,7 @@ func settingsChange(t *testing.T, w *world) {
 	w.system.Put(t, w.server, "server.a=2\nserver.b=\\u6865\n")
 	f.await("server.a=2", "server.b=桥")
 
-	// What makes no sense changes nothing, and is told of once.
+	// Invalid settings change nothing, and are logged once.
 	w.system.Put(t, w.server, "server.a=3\nserver.b=\\u12\n")
 	f.awaitLog("want four digits")
 	w.system.Put(t, w.server, "server.a=3\nserver.bad=1\n")

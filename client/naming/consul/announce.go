@@ -27,8 +27,8 @@ const (
 // errLost reports a listing that Consul has lost.
 var errLost = errors.New("the entry is gone: the node is not listed")
 
-// Announce implements naming.Announcer. The node is listed as long as it tells Consul that it is well: when the process
-// dies, or cannot reach the agent for so long, clients do not find it.
+// Announce implements naming.Announcer. The node is listed as long as it renews its TTL check: when the process dies,
+// or cannot reach the agent for so long, clients do not find it.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
 	entry, err := naming.ToSeata(address)
 	if err != nil {
@@ -39,15 +39,15 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return err
 	}
-	l := &listing{registry: r, node: service{
+	l := &registration{registry: r, node: service{
 		ID: r.cfg.Cluster + "-" + entry, Address: entry[:colon], Port: port, Meta: map[string]string{processKey: rand.Text()},
 	}}
-	naming.Keep(ctx, state, l.keep)
-	return l.end(context.WithoutCancel(ctx))
+	naming.Keep(ctx, state, l.keepAlive)
+	return l.deregister(context.WithoutCancel(ctx))
 }
 
-// listing is one node's entry.
-type listing struct {
+// registration is one node's entry.
+type registration struct {
 	registry *Registry
 	node     service
 	entered  bool // it may be listed
@@ -55,14 +55,14 @@ type listing struct {
 }
 
 // put changes something at the agent.
-func (l *listing) put(ctx context.Context, path string, body any) error {
+func (l *registration) put(ctx context.Context, path string, body any) error {
 	_, err := l.registry.call(ctx, webapi.Question{Method: http.MethodPut, Path: path, Body: body}, nil)
 	return err
 }
 
-// keep lists the node, calls listed, and keeps it listed until that fails or ctx ends.
-func (l *listing) keep(ctx context.Context, listed func()) error {
-	if err := l.enter(ctx); err != nil {
+// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
+	if err := l.register(ctx); err != nil {
 		return l.registry.wrap("list "+l.node.ID, err)
 	}
 	listed()
@@ -80,8 +80,8 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 	}
 }
 
-// enter registers the node and returns when clients find it.
-func (l *listing) enter(ctx context.Context) error {
+// register registers the node and returns when clients find it.
+func (l *registration) register(ctx context.Context) error {
 	_, err := l.registry.call(ctx, webapi.Question{
 		Method: http.MethodPut, Path: "/v1/agent/service/register", Query: url.Values{"replace-existing-checks": {"true"}},
 		Body: map[string]any{
@@ -99,7 +99,7 @@ func (l *listing) enter(ctx context.Context) error {
 }
 
 // await returns when clients find the node, or do not.
-func (l *listing) await(ctx context.Context, found bool) error {
+func (l *registration) await(ctx context.Context, found bool) error {
 	ctx, cancel := context.WithTimeout(ctx, catalogWait)
 	defer cancel()
 	for before := (state{}); ; {
@@ -119,7 +119,7 @@ func (l *listing) await(ctx context.Context, found bool) error {
 }
 
 // owner returns the process whose entry the agent has, or errLost.
-func (l *listing) owner(ctx context.Context) (process string, err error) {
+func (l *registration) owner(ctx context.Context) (process string, err error) {
 	var there service
 	_, err = l.registry.call(ctx, webapi.Question{Method: http.MethodGet, Path: "/v1/agent/service/" + l.node.ID}, &there)
 	if webapi.Refused(err, http.StatusNotFound) {
@@ -128,9 +128,9 @@ func (l *listing) owner(ctx context.Context) (process string, err error) {
 	return there.Meta[processKey], err
 }
 
-// renew tells Consul that the node is well, and warns once when the entry is another process's: one of the two would get
+// renew passes the node's TTL check, and warns once when the entry is another process's: one of the two would get
 // what belongs to the other.
-func (l *listing) renew(ctx context.Context) error {
+func (l *registration) renew(ctx context.Context) error {
 	process, err := l.owner(ctx)
 	if err != nil {
 		return err
@@ -142,8 +142,8 @@ func (l *listing) renew(ctx context.Context) error {
 	return l.put(ctx, "/v1/agent/check/pass/service:"+l.node.ID, nil)
 }
 
-// end takes the node off the list and returns when clients do not find it, unless the entry is another process's by now.
-func (l *listing) end(ctx context.Context) error {
+// deregister takes the node off the list and returns when clients do not find it, unless the entry is another process's by now.
+func (l *registration) deregister(ctx context.Context) error {
 	if !l.entered {
 		return nil
 	}

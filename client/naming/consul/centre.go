@@ -27,7 +27,7 @@ func (r *Registry) Centre(document string) *Centre {
 }
 
 // CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type consul), and the key of the document for Registry.Centre. See package file for the forms of files.
+// (config.type consul), and the key of the document for Registry.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "consul")
 	return Config{Address: get("serverAddr"), Token: get("aclToken")}, get("key"), err
@@ -39,23 +39,23 @@ type store struct{ registry *Registry }
 // Place implements centre.Keeper.
 func (s store) Place(key string) string { return "Consul " + s.registry.agent.Address + " " + key }
 
-// kept is an entry of the key/value store.
-type kept struct {
+// kvPair is an entry of the key/value store.
+type kvPair struct {
 	Key   string
 	Value []byte // which Consul has in base64
 }
 
-// one returns the entry of a key, if there is one.
-func (s store) one(ctx context.Context, key string, since state) ([]kept, state, error) {
+// get returns the entry of a key, if there is one.
+func (s store) get(ctx context.Context, key string, since state) ([]kvPair, state, error) {
 	return s.read(ctx, key, url.Values{}, since)
 }
 
-// begin returns all entries whose keys begin alike.
-func (s store) begin(ctx context.Context, prefix string, since state) ([]kept, state, error) {
+// withPrefix returns all entries whose keys have a prefix.
+func (s store) withPrefix(ctx context.Context, prefix string, since state) ([]kvPair, state, error) {
 	return s.read(ctx, prefix, url.Values{"recurse": {"true"}}, since)
 }
 
-func (s store) read(ctx context.Context, key string, query url.Values, since state) (found []kept, now state, err error) {
+func (s store) read(ctx context.Context, key string, query url.Values, since state) (found []kvPair, now state, err error) {
 	now, err = s.registry.read(ctx, "/v1/kv/"+key, query, since, &found)
 	if webapi.Refused(err, http.StatusNotFound) {
 		err = nil
@@ -65,7 +65,7 @@ func (s store) read(ctx context.Context, key string, query url.Values, since sta
 
 // Text implements centre.Keeper.
 func (s store) Text(ctx context.Context, key string) (string, error) {
-	found, _, err := s.one(ctx, key, state{})
+	found, _, err := s.get(ctx, key, state{})
 	if err != nil {
 		return "", s.registry.wrap("read the settings in "+key, err)
 	}
@@ -79,7 +79,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 func (s store) Settings(ctx context.Context) (map[string]string, error) {
 	values := make(map[string]string)
 	for _, prefix := range centre.Prefixes {
-		found, _, err := s.begin(ctx, prefix, state{})
+		found, _, err := s.withPrefix(ctx, prefix, state{})
 		if webapi.Refused(err, http.StatusForbidden) {
 			err = fmt.Errorf("%w: %w", centre.ErrForbidden, err)
 		}
@@ -97,7 +97,7 @@ func (s store) Settings(ctx context.Context) (map[string]string, error) {
 func (s store) Follow(ctx context.Context, key string, changed func()) {
 	var watching sync.WaitGroup
 	defer watching.Wait()
-	watch := func(key string, ask func(context.Context, string, state) ([]kept, state, error)) {
+	watch := func(key string, ask func(context.Context, string, state) ([]kvPair, state, error)) {
 		watching.Go(func() {
 			follow(ctx, changed, func(ctx context.Context, since state) (state, error) {
 				_, now, err := ask(ctx, key, since)
@@ -105,8 +105,8 @@ func (s store) Follow(ctx context.Context, key string, changed func()) {
 			})
 		})
 	}
-	watch(key, s.one)
+	watch(key, s.get)
 	for _, prefix := range centre.Prefixes {
-		watch(prefix, s.begin)
+		watch(prefix, s.withPrefix)
 	}
 }

@@ -15,12 +15,12 @@ import (
 // DefaultCheckTTL is how long a dead node stays listed.
 const DefaultCheckTTL = 10 * time.Second
 
-// Config says where Consul is and which nodes are meant. Only Address is required.
+// Config locates Consul and selects the coordinator nodes. Only Address is required.
 type Config struct {
 	// Address is the HTTP API of a Consul agent, best of the one on this machine: host:port, http://host:port or
 	// https://host:port.
 	Address string
-	// Cluster is the name of the service as which the coordinator's nodes are listed. Clients of Java find it by their
+	// Cluster is the name of the service as which the coordinator's nodes are listed. Java clients find it by their
 	// transaction service group. Default "default".
 	Cluster string
 	// Token is for a Consul with access control. It needs node:read, and service:read for the cluster, or service:write
@@ -28,16 +28,15 @@ type Config struct {
 	Token string
 	// TLS is for an agent with TLS. Nil with https:// uses the system's authorities.
 	TLS *tls.Config
-	// CheckTTL is how long a node stays listed that has died without a word. It matters to Announce only. From 1 s to
-	// 1 h; default 10 s.
+	// CheckTTL is how long a crashed node stays listed. It matters to Announce only. From 1 s to 1 h; default 10 s.
 	CheckTTL time.Duration
-	// Logger hears of entries that make no sense, and of another process that is listed under a node's address. Nil
+	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
 	// means slog.Default.
 	Logger *slog.Logger
 }
 
 // FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the forms of files.
+// ("" is "default_tx_group"). See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "consul", group)
 	if err != nil {

@@ -65,7 +65,7 @@ func registries(start func(t *testing.T) anyServer) namingtest.System {
 		},
 		Remove: func(t *testing.T, s namingtest.Server, cluster, node string) {
 			r := open(t, Config{Address: s.Address()})
-			l := listing{registry: r}
+			l := registration{registry: r}
 			require.NoError(t, l.put(t.Context(), "/v1/agent/service/deregister/"+cluster+"-"+node, nil))
 		},
 	}

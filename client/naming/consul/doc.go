@@ -6,6 +6,6 @@
 // Java Seata (org.apache.seata.discovery.registry.consul.ConsulRegistryServiceImpl and
 // org.apache.seata.config.consul.ConsulConfiguration), so either end can be Java.
 //
-// Java has Consul connect to each node now and again. Here the node tells Consul that it is well, because Consul may not
-// reach it, and because a process that hangs still takes connections. Clients see no difference.
+// Java has Consul connect to each node periodically. Here the node renews a TTL check, because Consul may not reach
+// it, and because a process that hangs still takes connections. Clients see no difference.
 package consul

@@ -21,7 +21,7 @@ const (
 	pollFor = 10 * time.Second
 )
 
-// Registry is the registry of one cluster of coordinators. It may be used concurrently.
+// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	agent   *webapi.Server
@@ -50,8 +50,8 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 	return New(cfg)
 }
 
-// Close disconnects from Consul; what still waits for an answer fails. Close the Client that uses the Registry first. It
-// may be repeated.
+// Close disconnects from Consul; pending requests fail. Close the Client that uses the Registry first. It may be
+// called more than once.
 func (r *Registry) Close() error {
 	r.agent.Close()
 	return nil
@@ -61,7 +61,7 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("registry in Consul at %s: %s: %w", r.agent.Address, what, err)
 }
 
-// call asks the agent, as who has the token.
+// call sends a request to the agent, with the token.
 func (r *Registry) call(ctx context.Context, q webapi.Question, answer any) (http.Header, error) {
 	if r.cfg.Token != "" {
 		q.Header = http.Header{"X-Consul-Token": {r.cfg.Token}}
@@ -69,15 +69,15 @@ func (r *Registry) call(ctx context.Context, q webapi.Question, answer any) (htt
 	return r.agent.Ask(ctx, q, answer)
 }
 
-// state is what a question is about at a time, for the next one: Consul answers it when something has changed, or when
-// pollFor is over. The zero value is answered at once.
+// state is the position for a blocking query, which Consul answers after a change or after pollFor. The zero value is
+// answered at once.
 type state struct {
 	index uint64
-	// hidden: there may be more than Consul shows to who asks.
+	// hidden: Consul's ACLs may have filtered the result.
 	hidden bool
 }
 
-// read asks for what may change, if it has since another state.
+// read makes a blocking query for changes since a state.
 func (r *Registry) read(ctx context.Context, path string, query url.Values, since state, answer any) (state, error) {
 	q := webapi.Question{Method: http.MethodGet, Path: path, Query: query}
 	if since.index > 0 {
@@ -87,12 +87,12 @@ func (r *Registry) read(ctx context.Context, path string, query url.Values, sinc
 	}
 	header, err := r.call(ctx, q, answer)
 	index, _ := strconv.ParseUint(header.Get("X-Consul-Index"), 10, 64)
-	// To who has no token Consul does not say that something is left out.
+	// Consul does not tell anonymous callers that a result was filtered.
 	hidden := header.Get("X-Consul-Results-Filtered-By-ACLs") == "true" || r.cfg.Token == "" && header.Get("X-Consul-Default-ACL-Policy") == "deny"
 	return state{max(index, 1), hidden}, err
 }
 
-// follow calls changed for each change of what ask asks for, and after trouble.
+// follow calls changed for each change of what ask asks for, and after an outage.
 func follow(ctx context.Context, changed func(), ask func(ctx context.Context, since state) (state, error)) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		for before := (state{}); ; {
@@ -132,7 +132,7 @@ func (r *Registry) nodes(ctx context.Context, since state) (nodes []service, now
 	return nodes, now, err
 }
 
-// Resolve returns the nodes of the cluster, sorted. Entries that make no sense are left out, with a warning.
+// Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	nodes, now, err := r.nodes(ctx, state{})
 	if err != nil {

@@ -191,10 +191,10 @@ func (s *standIn) read(w http.ResponseWriter, r *http.Request) {
 	s.await(w, r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var found []kept
+	var found []kvPair
 	for _, key := range slices.Sorted(maps.Keys(s.kv)) {
 		if key == r.PathValue("key") || r.FormValue("recurse") != "" && strings.HasPrefix(key, r.PathValue("key")) {
-			found = append(found, kept{key, []byte(s.kv[key])})
+			found = append(found, kvPair{key, []byte(s.kv[key])})
 		}
 	}
 	if found == nil {

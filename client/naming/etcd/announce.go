@@ -23,27 +23,27 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return fmt.Errorf("etcd: the node's own address: %w", err)
 	}
-	l := &listing{registry: r, key: r.prefix + value, value: value}
-	naming.Keep(ctx, state, l.keep)
-	return l.end(ctx)
+	l := &registration{registry: r, key: r.prefix + value, value: value}
+	naming.Keep(ctx, state, l.keepAlive)
+	return l.deregister(ctx)
 }
 
-// listing is one node's entry.
-type listing struct {
+// registration is one node's entry.
+type registration struct {
 	registry   *Registry
 	key, value string
 	lease      clientv3.LeaseID // 0 before the first
 	warned     bool             // of another process under the address
 }
 
-// keep lists the node, calls listed, and keeps it listed until that fails or ctx
+// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx
 // ends.
-func (l *listing) keep(ctx context.Context, listed func()) error {
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	client, err := l.registry.connected(ctx)
 	if err != nil {
 		return err
 	}
-	if err := l.begin(ctx, client); err != nil {
+	if err := l.register(ctx, client); err != nil {
 		return l.registry.wrap("list "+l.key, err)
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -71,9 +71,9 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 	}
 }
 
-// begin lists the node under a new lease. The entry of the process that had the
+// register lists the node under a new lease. The entry of the process that had the
 // address before is replaced; its lease then ends without effect.
-func (l *listing) begin(ctx context.Context, client *clientv3.Client) error {
+func (l *registration) register(ctx context.Context, client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	lease, err := client.Grant(ctx, int64(l.registry.cfg.LeaseTTL/time.Second))
@@ -85,10 +85,9 @@ func (l *listing) begin(ctx context.Context, client *clientv3.Client) error {
 	return err
 }
 
-// restore writes the entry again if somebody has removed it, and tells of another
-// process that has replaced it. An etcd that does not answer is left to the lease to
-// notice.
-func (l *listing) restore(ctx context.Context, client *clientv3.Client) error {
+// restore writes the entry again if somebody has removed it, and warns of another process that has replaced it. An
+// etcd that does not answer is left to the lease to notice.
+func (l *registration) restore(ctx context.Context, client *clientv3.Client) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	missing := clientv3.Compare(clientv3.CreateRevision(l.key), "=", 0)
@@ -98,14 +97,14 @@ func (l *listing) restore(ctx context.Context, client *clientv3.Client) error {
 		return errLost
 	}
 	if err == nil && !answer.Succeeded {
-		l.noteTwin(answer)
+		l.warnDuplicate(answer)
 	}
 	return nil
 }
 
-// noteTwin warns once when the entry is another process's: one of the two would get
+// warnDuplicate warns once when the entry is another process's: one of the two would get
 // what belongs to the other.
-func (l *listing) noteTwin(answer *clientv3.TxnResponse) {
+func (l *registration) warnDuplicate(answer *clientv3.TxnResponse) {
 	for _, kv := range answer.Responses[0].GetResponseRange().GetKvs() {
 		if kv.GetLease() != int64(l.lease) && !l.warned {
 			l.warned = true
@@ -114,8 +113,8 @@ func (l *listing) noteTwin(answer *clientv3.TxnResponse) {
 	}
 }
 
-// end takes the node off the list at once.
-func (l *listing) end(ctx context.Context) error {
+// deregister takes the node off the list at once.
+func (l *registration) deregister(ctx context.Context) error {
 	if l.lease == 0 {
 		return nil // it was never listed
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	// DefaultDocument is Java's config.etcd3.key.
 	DefaultDocument = "seata.properties"
-	// maxSettings caps the settings that begin alike.
+	// maxSettings caps the settings with one prefix.
 	maxSettings = 10_000
 )
 
@@ -33,7 +33,7 @@ func (r *Registry) Centre(document string) *Centre {
 }
 
 // CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type etcd3), and the key of the document for Registry.Centre. See package file for the forms of files.
+// (config.type etcd3), and the key of the document for Registry.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "etcd3")
 	return Config{Endpoints: Endpoints(get("serverAddr"))}, get("key"), err
@@ -59,7 +59,7 @@ func (s store) Text(ctx context.Context, key string) (string, error) {
 	if err != nil {
 		return "", s.registry.wrap("read the settings in "+key, err)
 	}
-	s.registry.note(found.Header.GetRevision())
+	s.registry.checkRevision(found.Header.GetRevision())
 	if found.Count == 0 {
 		return "", nil
 	}

@@ -20,31 +20,29 @@ const (
 	longestTTL  = time.Hour
 )
 
-// Config says where etcd is and which nodes are meant. Only Endpoints is required.
+// Config locates etcd and selects the coordinator nodes. Only Endpoints is required.
 type Config struct {
 	// Endpoints are the members of etcd, each http://host:port, https://host:port or
 	// host:port, which is encrypted if TLS is set.
 	Endpoints []string
-	// Cluster is the name under which the coordinator's nodes are listed. Clients of
-	// Java find it by their transaction service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
+	// service group. Default "default".
 	Cluster string
 	// Username and Password are for an etcd with authentication.
 	Username, Password string
 	// TLS is for an etcd with TLS. Nil with https uses the system's authorities.
 	TLS *tls.Config
-	// LeaseTTL is how long a node stays listed that has died without a word. It
-	// matters to Announce only. From 2 s to 1 h, in whole seconds; default 10 s, as
-	// in Java.
+	// LeaseTTL is how long a crashed node stays listed. It matters to Announce only. From 2 s to 1 h, in whole
+	// seconds; default 10 s, as in Java.
 	LeaseTTL time.Duration
-	// Logger hears of entries that make no sense, and of another process that is
-	// listed under a node's address. Nil means slog.Default.
+	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
+	// means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the
-// clients of a transaction service group ("" is "default_tx_group"): the endpoints
-// of registry.etcd3.serverAddr, and the cluster of service.vgroupMapping. See
-// package file for the forms of files.
+// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
+// ("" is "default_tx_group"): the endpoints of registry.etcd3.serverAddr, and the cluster of service.vgroupMapping.
+// See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "etcd3", group)
 	if err != nil {

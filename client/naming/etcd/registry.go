@@ -36,8 +36,7 @@ const (
 // ErrClosed reports a Registry that is closed.
 var ErrClosed = errors.New("the etcd registry is closed")
 
-// Registry is the registry of one cluster of coordinators. It may be used
-// concurrently.
+// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
 type Registry struct {
 	cfg    Config
 	prefix string // of the cluster's keys
@@ -48,12 +47,12 @@ type Registry struct {
 
 	mu     sync.Mutex
 	client *clientv3.Client
-	// odd are the entries that made no sense last, by key.
-	odd map[string]string
-	// revision is the newest that etcd has told of. forgot is closed and replaced
-	// when it tells of an older one, because it has lost its data.
+	// invalid are the invalid entries of the last read, by key.
+	invalid map[string]string
+	// revision is the newest that etcd has reported. reset is closed and replaced when it reports an older one,
+	// because it has lost its data.
 	revision int64
-	forgot   chan struct{}
+	reset    chan struct{}
 }
 
 var (
@@ -68,7 +67,7 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Registry{cfg: cfg, prefix: keyPrefix + cfg.Cluster + "-", forgot: make(chan struct{})}, nil
+	return &Registry{cfg: cfg, prefix: keyPrefix + cfg.Cluster + "-", reset: make(chan struct{})}, nil
 }
 
 // OfCluster implements naming.Clustered.
@@ -78,8 +77,8 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 	return New(cfg)
 }
 
-// Close disconnects from etcd; what still waits for an answer fails. Close the Client
-// that uses the Registry first. It may be repeated.
+// Close disconnects from etcd; pending requests fail. Close the Client that uses the Registry first. It may be called
+// more than once.
 func (r *Registry) Close() error {
 	r.closed.Store(true)
 	if cancel := r.cancelLogin.Load(); cancel != nil {
@@ -159,8 +158,7 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("etcd at %s: %s: %w", strings.Join(r.cfg.Endpoints, ","), what, err)
 }
 
-// Resolve returns the nodes of the cluster, sorted. Entries that make no sense are
-// left out, with a warning.
+// Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	client, err := r.connected(ctx)
 	if err != nil {
@@ -172,13 +170,13 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, r.wrap("read the coordinators of cluster "+r.cfg.Cluster, err)
 	}
-	r.note(answer.Header.GetRevision())
+	r.checkRevision(answer.Header.GetRevision())
 	entries := make(map[string]string, len(answer.Kvs))
 	for _, kv := range answer.Kvs {
 		entries[string(kv.Key)] = string(kv.Value)
 	}
 	addresses, odd := r.addresses(entries)
-	r.complain(odd)
+	r.warnInvalid(odd)
 	if len(addresses) > 0 {
 		return addresses, nil
 	}
@@ -189,9 +187,8 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	return nil, r.wrap("resolve", err)
 }
 
-// addresses returns those in entries, sorted, and the entries that make no sense. A
-// key that has more between the prefix and the value is of another cluster, whose name
-// begins with this one's and a hyphen.
+// addresses returns those in entries, sorted, and the invalid entries. A key that has more between the prefix and the
+// value is of another cluster, whose name begins with this one's and a hyphen.
 func (r *Registry) addresses(entries map[string]string) (addresses []string, odd map[string]string) {
 	odd = make(map[string]string)
 	for key, value := range entries {
@@ -208,16 +205,16 @@ func (r *Registry) addresses(entries map[string]string) (addresses []string, odd
 	return addresses, odd
 }
 
-// complain tells of odd entries that it has not told of the last time.
-func (r *Registry) complain(odd map[string]string) {
+// warnInvalid logs the invalid entries that are new since the last read.
+func (r *Registry) warnInvalid(odd map[string]string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for key, value := range odd {
-		if old, known := r.odd[key]; !known || old != value {
+		if old, known := r.invalid[key]; !known || old != value {
 			r.cfg.Logger.Warn("ignoring an etcd entry that is not the host:port of a coordinator, with the same at the end of its key", "key", key, "value", fmt.Sprintf("%.100q", value))
 		}
 	}
-	r.odd = odd
+	r.invalid = odd
 }
 
 // Watch implements naming.Watcher.
@@ -225,7 +222,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	r.follow(ctx, changed, r.prefix, clientv3.WithPrefix())
 }
 
-// follow calls changed for each change of a key, or of those that begin with it, and after trouble.
+// follow calls changed for each change of a key, or of those that begin with it, and after an outage.
 func (r *Registry) follow(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if r.watch(ctx, changed, key, options...) {
@@ -235,7 +232,7 @@ func (r *Registry) follow(ctx context.Context, changed func(), key string, optio
 	}
 }
 
-// watch does so until something goes wrong. It returns whether it had begun.
+// watch does so until something goes wrong. It reports whether it had begun.
 func (r *Registry) watch(ctx context.Context, changed func(), key string, options ...clientv3.OpOption) (begun bool) {
 	client, err := r.connected(ctx)
 	if err != nil {
@@ -243,8 +240,8 @@ func (r *Registry) watch(ctx context.Context, changed func(), key string, option
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	forgot := r.forgotten()
-	// Without a leader nothing would be heard of, so that is an error.
+	forgot := r.nextReset()
+	// Without a leader the watch would get no events, so that is an error.
 	events := client.Watch(clientv3.WithRequireLeader(ctx), key, append(options, clientv3.WithCreatedNotify())...)
 	for {
 		select {
@@ -260,21 +257,20 @@ func (r *Registry) watch(ctx context.Context, changed func(), key string, option
 	}
 }
 
-// note compares a revision with those before. The etcd client takes up a broken
-// watch at the revision where it was; an etcd that counts from 1 again would have
-// nothing to tell for long.
-func (r *Registry) note(revision int64) {
+// checkRevision detects a revision that went back. The etcd client resumes a broken watch at its last revision; an
+// etcd that counts from 1 again would send no events for a long time.
+func (r *Registry) checkRevision(revision int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if revision < r.revision {
-		close(r.forgot)
-		r.forgot = make(chan struct{})
+		close(r.reset)
+		r.reset = make(chan struct{})
 	}
 	r.revision = revision
 }
 
-func (r *Registry) forgotten() <-chan struct{} {
+func (r *Registry) nextReset() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.forgot
+	return r.reset
 }

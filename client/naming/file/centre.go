@@ -59,7 +59,7 @@ func (c *Centre) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// same tells whether a file is as it was; nil is none.
+// same reports whether a file is as it was; nil is none.
 func same(now, before os.FileInfo) bool {
 	if now == nil || before == nil {
 		return now == nil && before == nil

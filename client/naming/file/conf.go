@@ -30,7 +30,7 @@ func parseConf(text string) (map[string]string, error) {
 		return nil, err
 	}
 	if p.space(); p.at < len(p.text) {
-		return nil, p.mistake("text after the last brace")
+		return nil, p.syntaxError("text after the last brace")
 	}
 	return p.values, nil
 }
@@ -38,13 +38,13 @@ func parseConf(text string) (map[string]string, error) {
 // block reads settings up to the closing brace, or to the end of the text.
 func (p *confParser) block(prefix string, depth int, braced bool) error {
 	if depth > maxDepth {
-		return p.mistake("blocks are nested more than %d deep", maxDepth)
+		return p.syntaxError("blocks are nested more than %d deep", maxDepth)
 	}
 	for {
 		p.space()
 		switch {
 		case p.at == len(p.text) && braced:
-			return p.mistake("a closing brace is missing")
+			return p.syntaxError("a closing brace is missing")
 		case p.at == len(p.text):
 			return nil
 		case braced && p.take('}'):
@@ -63,13 +63,13 @@ func (p *confParser) setting(prefix string, depth int) error {
 		return err
 	}
 	if key == "" {
-		return p.mistake("want a key")
+		return p.syntaxError("want a key")
 	}
 	if prefix != "" {
 		key = prefix + "." + key
 	}
 	if len(key) > maxKey {
-		return p.mistake("a key of %d bytes", len(key))
+		return p.syntaxError("a key of %d bytes", len(key))
 	}
 	p.blank()
 	assigned := p.take('=') || p.take(':')
@@ -77,7 +77,7 @@ func (p *confParser) setting(prefix string, depth int) error {
 		return p.block(key, depth+1, true)
 	}
 	if !assigned {
-		return p.mistake("after %q want =, : or {", key)
+		return p.syntaxError("after %q want =, : or {", key)
 	}
 	if p.take('[') {
 		return p.list(1)
@@ -103,7 +103,7 @@ func (p *confParser) key() (string, error) {
 		case strings.IndexByte(" \t\r\n=:{}[],#", c) >= 0 || p.comment():
 			return key.String(), nil
 		case strings.IndexByte("$+`^?!@*&\\", c) >= 0:
-			return "", p.mistake("%q in a key", c)
+			return "", p.syntaxError("%q in a key", c)
 		}
 		key.WriteByte(c)
 		p.at++
@@ -127,7 +127,7 @@ func (p *confParser) value() (string, error) {
 		case strings.HasPrefix(p.text[p.at:], "${"):
 			end := strings.IndexByte(p.text[p.at:], '}')
 			if end < 0 {
-				return "", p.mistake("${ without }")
+				return "", p.syntaxError("${ without }")
 			}
 			value.WriteString(p.text[p.at : p.at+end+1])
 			p.at += end + 1
@@ -135,7 +135,7 @@ func (p *confParser) value() (string, error) {
 		case strings.IndexByte("\r\n,}", c) >= 0 || p.comment():
 			return strings.TrimSpace(value.String()), nil
 		case c == '{' || c == '[':
-			return "", p.mistake("%q in a value; put quotes around it", c)
+			return "", p.syntaxError("%q in a value; put quotes around it", c)
 		}
 		value.WriteByte(c)
 		p.at++
@@ -149,7 +149,7 @@ func (p *confParser) quoted() (string, error) {
 		p.at += 3
 		end := strings.Index(p.text[p.at:], `"""`)
 		if end < 0 {
-			return "", p.mistake(`""" without an end`)
+			return "", p.syntaxError(`""" without an end`)
 		}
 		part := p.text[p.at : p.at+end]
 		p.at += end + 3
@@ -162,18 +162,18 @@ func (p *confParser) quoted() (string, error) {
 			p.at++
 			return part.String(), nil
 		case '\r', '\n':
-			return "", p.mistake("a line ends within quotes")
+			return "", p.syntaxError("a line ends within quotes")
 		case '\\':
 			p.at++
 			if p.at == len(p.text) || strings.IndexByte(`"\/`, p.text[p.at]) < 0 {
-				return "", p.mistake(`after \ want ", \ or /`)
+				return "", p.syntaxError(`after \ want ", \ or /`)
 			}
 			part.WriteByte(p.text[p.at])
 		default:
 			part.WriteByte(c)
 		}
 	}
-	return "", p.mistake("the closing quote is missing")
+	return "", p.syntaxError("the closing quote is missing")
 }
 
 // list skips the rest of a list.
@@ -182,7 +182,7 @@ func (p *confParser) list(depth int) error {
 		p.space()
 		switch {
 		case p.at == len(p.text):
-			return p.mistake("a closing bracket is missing")
+			return p.syntaxError("a closing bracket is missing")
 		case p.text[p.at] == '"':
 			if _, err := p.quoted(); err != nil {
 				return err
@@ -221,7 +221,7 @@ func (p *confParser) blank() {
 	}
 }
 
-// comment tells whether a comment begins here.
+// comment reports whether a comment begins here.
 func (p *confParser) comment() bool {
 	return p.at < len(p.text) && (p.text[p.at] == '#' || strings.HasPrefix(p.text[p.at:], "//"))
 }
@@ -234,7 +234,7 @@ func (p *confParser) take(c byte) bool {
 	return false
 }
 
-func (p *confParser) mistake(format string, args ...any) error {
+func (p *confParser) syntaxError(format string, args ...any) error {
 	line := 1 + strings.Count(p.text[:min(p.at, len(p.text))], "\n")
 	return fmt.Errorf("line %d: %s", line, fmt.Sprintf(format, args...))
 }

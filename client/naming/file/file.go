@@ -72,7 +72,7 @@ func Registry(path, kind, group string) (s *Settings, cluster string, err error)
 
 // RegistrySettings is Registry for a registry that knows by itself which cluster serves a group.
 func RegistrySettings(path, kind string) (*Settings, error) {
-	return reaches(path, "registry", kind, serverAddr)
+	return readSection(path, "registry", kind, serverAddr)
 }
 
 // serverAddr is the key under which most systems have the addresses of their servers.
@@ -86,7 +86,7 @@ func CentreSettings(path, kind string) (get func(key string) string, err error) 
 
 // CentreSettingsAt is CentreSettings for a centre whose servers are named under one of addresses.
 func CentreSettingsAt(path, kind string, addresses ...string) (get func(key string) string, err error) {
-	s, err := reaches(path, "config", kind, addresses...)
+	s, err := readSection(path, "config", kind, addresses...)
 	return func(key string) string {
 		if err != nil {
 			return ""
@@ -95,8 +95,8 @@ func CentreSettingsAt(path, kind string, addresses ...string) (get func(key stri
 	}, err
 }
 
-// reaches reads a file that names a system of a kind in a section: registry or config.
-func reaches(path, section, kind string, addresses ...string) (*Settings, error) {
+// readSection reads a file that names a system of a kind in a section: registry or config.
+func readSection(path, section, kind string, addresses ...string) (*Settings, error) {
 	s, err := Read(path)
 	if err != nil {
 		return nil, err
@@ -164,9 +164,9 @@ func Of(place string, values map[string]string) *Settings {
 	return &Settings{path: place, values: values}
 }
 
-// serves tells whether there are settings of transaction service groups.
+// serves reports whether there are settings of transaction service groups.
 func (s *Settings) serves() bool {
-	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool { return strings.HasPrefix(relaxed(key, ""), "service.") })
+	return slices.ContainsFunc(sortedKeys(s.values), func(key string) bool { return strings.HasPrefix(normalizeKey(key, ""), "service.") })
 }
 
 // Get returns the value of a key as Seata writes it, such as
@@ -186,7 +186,7 @@ func (s *Settings) find(key, name string) (written, value string) {
 		}
 	}
 	for _, written := range sortedKeys(s.values) {
-		if value := s.values[written]; value != "" && relaxed(written, name) == relaxed(key, name) {
+		if value := s.values[written]; value != "" && normalizeKey(written, name) == normalizeKey(key, name) {
 			return written, value
 		}
 	}
@@ -256,9 +256,8 @@ func (s *Settings) check(key, value string) error {
 	return nil
 }
 
-// relaxed is a key without what its spellings differ in. In name that is the letter case
-// alone.
-func relaxed(key, name string) string {
+// normalizeKey removes the differences between a key's spellings. In name, only the letter case is ignored.
+func normalizeKey(key, name string) string {
 	key = strings.TrimPrefix(strings.ToLower(key), "seata.")
 	if name != "" {
 		key = strings.ReplaceAll(key, strings.ToLower(name), "\x00")

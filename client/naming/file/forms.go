@@ -38,8 +38,7 @@ func parseProperties(text string) (map[string]string, error) {
 	return values, nil
 }
 
-// continued tells whether a line ends in an odd number of backslashes. A comment
-// does not go on.
+// continued reports whether a line ends in an odd number of backslashes. A comment does not go on.
 func continued(line string) bool {
 	if line == "" || line[0] == '#' || line[0] == '!' {
 		return false

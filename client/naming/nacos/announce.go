@@ -28,51 +28,51 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return err
 	}
-	l := &listing{registry: r, node: instance{
+	l := &registration{registry: r, node: instance{
 		IP: entry[:colon], Port: port, Weight: 1, Healthy: true, Enabled: true, Ephemeral: true, Cluster: r.cfg.Cluster,
 		Metadata: map[string]string{processKey: rand.Text()},
 	}}
-	naming.Keep(ctx, state, l.keep)
+	naming.Keep(ctx, state, l.keepAlive)
 	if l.entered {
-		return r.wrap("take "+l.node.String()+" off the list; its entry ends by itself", l.trouble)
+		return r.wrap("take "+l.node.String()+" off the list; its entry ends by itself", l.lastError)
 	}
 	return nil
 }
 
-// listing is one node's entry.
-type listing struct {
-	registry *Registry
-	node     instance
-	entered  bool  // it may be listed
-	trouble  error // what went wrong last
-	present  bool  // the address was on the list at the last look
-	alone    bool  // at some time no other process had it
-	warned   bool  // of another process
+// registration is one node's entry.
+type registration struct {
+	registry  *Registry
+	node      instance
+	entered   bool  // it may be listed
+	lastError error // what went wrong last
+	present   bool  // the address was on the list at the last look
+	alone     bool  // at some time no other process had it
+	warned    bool  // of another process
 }
 
-// keep lists the node, calls listed, and keeps it listed until that fails or ctx ends.
-func (l *listing) keep(ctx context.Context, listed func()) error {
+// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	c, err := l.registry.connect(ctx)
 	if err != nil {
 		return l.registry.wrap("list "+l.node.String(), err)
 	}
 	defer c.close()
-	if err = l.enter(ctx, c); err == nil {
+	if err = l.registerAndWait(ctx, c); err == nil {
 		listed()
-		err = l.stay(ctx, c)
+		err = l.watch(ctx, c)
 	}
 	if ctx.Err() != nil {
-		l.trouble = l.leave(ctx, c)
-		l.entered = l.trouble != nil
+		l.lastError = l.deregister(ctx, c)
+		l.entered = l.lastError != nil
 		return ctx.Err()
 	}
-	l.trouble = err
+	l.lastError = err
 	return l.registry.wrap("keep "+l.node.String()+" on the list", err)
 }
 
-// enter registers the node and returns when it is on the list, which Nacos renews twice a second. Where it does
+// registerAndWait registers the node and returns when it is on the list, which Nacos renews twice a second. Where it does
 // not appear somebody has disabled it in Nacos, and that is to remain so.
-func (l *listing) enter(ctx context.Context, c *connection) error {
+func (l *registration) registerAndWait(ctx context.Context, c *connection) error {
 	if err := l.registry.subscribe(ctx, c); err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (l *listing) enter(ctx context.Context, c *connection) error {
 }
 
 // register sends an instance's request: registerInstance or deregisterInstance.
-func (l *listing) register(ctx context.Context, c *connection, kind string) error {
+func (l *registration) register(ctx context.Context, c *connection, kind string) error {
 	l.entered = true
 	_, err := c.call(ctx, "InstanceRequest", struct {
 		service
@@ -102,9 +102,9 @@ func (l *listing) register(ctx context.Context, c *connection, kind string) erro
 var errUnchanged = errors.New("the list does not change")
 
 // await looks at the list until it is as wanted.
-func (l *listing) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
+func (l *registration) await(ctx context.Context, c *connection, wanted func(mine, other bool) bool) error {
 	for late := time.Now().Add(naming.RequestWait); ; {
-		mine, other, err := l.look(ctx, c)
+		mine, other, err := l.owners(ctx, c)
 		switch {
 		case err != nil:
 			return err
@@ -114,15 +114,15 @@ func (l *listing) await(ctx context.Context, c *connection, wanted func(mine, ot
 			return errUnchanged
 		}
 		select {
-		case <-time.After(again):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 	}
 }
 
-// look tells whether this process and another one are on the list under the node's address.
-func (l *listing) look(ctx context.Context, c *connection) (mine, other bool, err error) {
+// owners reports whether this process and another one are on the list under the node's address.
+func (l *registration) owners(ctx context.Context, c *connection) (mine, other bool, err error) {
 	nodes, err := l.registry.nodes(ctx, c)
 	own, _ := naming.FromSeata(l.node.String())
 	for _, node := range nodes {
@@ -140,8 +140,8 @@ func (l *listing) look(ctx context.Context, c *connection) (mine, other bool, er
 	return mine, other, err
 }
 
-// stay watches the entry until something goes wrong or ctx ends.
-func (l *listing) stay(ctx context.Context, c *connection) error {
+// watch watches the entry until something goes wrong or ctx ends.
+func (l *registration) watch(ctx context.Context, c *connection) error {
 	ping := time.NewTicker(pingAfter)
 	defer ping.Stop()
 	for next := c.next(); ; {
@@ -155,7 +155,7 @@ func (l *listing) stay(ctx context.Context, c *connection) error {
 			return ctx.Err()
 		}
 		before := l.present
-		_, other, err := l.look(ctx, c)
+		_, other, err := l.owners(ctx, c)
 		if err != nil {
 			return err
 		}
@@ -172,8 +172,8 @@ func (l *listing) stay(ctx context.Context, c *connection) error {
 	}
 }
 
-// leave takes the node off the list and returns when it is gone, or why that is not known.
-func (l *listing) leave(ctx context.Context, c *connection) error {
+// deregister takes the node off the list and returns when it is gone, or why that is not known.
+func (l *registration) deregister(ctx context.Context, c *connection) error {
 	ctx = context.WithoutCancel(ctx)
 	if err := l.register(ctx, c, "deregisterInstance"); err != nil {
 		return err

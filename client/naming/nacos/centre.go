@@ -31,7 +31,7 @@ func (r *Registry) Centre(document string) *Centre {
 }
 
 // CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type nacos), and the data id of the document for Registry.Centre. See package file for the forms of files.
+// (config.type nacos), and the data id of the document for Registry.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "nacos")
 	return Config{
@@ -94,7 +94,7 @@ func (d documents) Settings(context.Context) (map[string]string, error) { return
 
 // Setting implements centre.Searched.
 func (d documents) Setting(ctx context.Context, key string) (string, error) {
-	if strings.ContainsFunc(key, foreign) { // such a data id cannot be
+	if strings.ContainsFunc(key, invalidInName) { // such a data id cannot be
 		return "", nil
 	}
 	return d.Text(ctx, key)
@@ -115,7 +115,7 @@ func (d documents) FollowAll(ctx context.Context, ids func() []string, changed f
 	}
 }
 
-// watch does so until something goes wrong. It returns whether it had begun.
+// watch does so until something goes wrong. It reports whether it had begun.
 func (d documents) watch(ctx context.Context, ids func() []string, changed func()) (begun bool) {
 	from, err := d.registry.connected(ctx)
 	if err != nil {
@@ -146,7 +146,7 @@ func (d documents) listen(ctx context.Context, ids []string, from *connection) e
 	}
 	var all []known
 	for _, id := range ids {
-		if strings.ContainsFunc(id, foreign) {
+		if strings.ContainsFunc(id, invalidInName) {
 			continue
 		}
 		text, err := d.text(ctx, id, from)

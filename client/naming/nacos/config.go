@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// Config says where Nacos is and which nodes are meant. Only Servers is required.
+// Config locates Nacos and selects the coordinator nodes. Only Servers is required.
 type Config struct {
 	// Servers are the members of Nacos, each the host:port of its HTTP API, such as nacos:8848. The port
 	// above it by 1000 must be reachable too, as for every client of Nacos 2.x. If an address begins with
@@ -26,8 +26,8 @@ type Config struct {
 	Group string
 	// Application is the name of the service. Default "seata-server".
 	Application string
-	// Cluster is the name under which the coordinator's nodes are listed. Clients of Java find it by their
-	// transaction service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
+	// service group. Default "default".
 	Cluster string
 	// Username and Password are for a Nacos with authentication.
 	Username, Password string
@@ -36,13 +36,13 @@ type Config struct {
 	// TLS is for a Nacos whose gRPC port has TLS. The login is encrypted too, unless the server's address
 	// begins with http://. Nil with https:// uses the system's authorities.
 	TLS *tls.Config
-	// Logger hears of entries that make no sense, and of another process that is listed under a node's
-	// address. Nil means slog.Default.
+	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
+	// means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction
-// service group ("" is "default_tx_group"). See package file for the forms of files.
+// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
+// ("" is "default_tx_group"). See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "nacos", group)
 	if err != nil {
@@ -75,7 +75,7 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 		if *setting.value == "" {
 			*setting.value = setting.instead
 		}
-		if strings.ContainsFunc(*setting.value, foreign) {
+		if strings.ContainsFunc(*setting.value, invalidInName) {
 			return cfg, nil, fmt.Errorf("nacos: %s %q: want letters, digits and -_.: alone", name, *setting.value)
 		}
 	}
@@ -103,8 +103,8 @@ func (cfg Config) withDefaults() (Config, []server, error) {
 	return cfg, servers, nil
 }
 
-// foreign tells whether Nacos refuses a character in names.
-func foreign(r rune) bool {
+// invalidInName reports whether Nacos refuses a character in names.
+func invalidInName(r rune) bool {
 	return (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune("-_.:", r)
 }
 

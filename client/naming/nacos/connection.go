@@ -24,8 +24,8 @@ const (
 	rpcOffset = 1000
 	// pingAfter is how often Nacos is asked whether it is still there.
 	pingAfter = 5 * time.Second
-	// again is the pause before a question is repeated.
-	again = 100 * time.Millisecond
+	// retryDelay is the pause before a retry.
+	retryDelay = 100 * time.Millisecond
 )
 
 // What Nacos says in errorCode.
@@ -73,7 +73,7 @@ func dial(ctx, lifetime context.Context, end context.CancelFunc, s server, l *lo
 		end()
 		return nil, err
 	}
-	if err := c.begin(ctx, lifetime); err != nil {
+	if err := c.handshake(ctx, lifetime); err != nil {
 		end()
 		return nil, errors.Join(err, c.client.Close())
 	}
@@ -97,11 +97,11 @@ func (c *connection) ping() {
 	}
 }
 
-// begin introduces this client. Nacos takes other requests a little later.
-func (c *connection) begin(ctx, lifetime context.Context) error {
+// handshake introduces this client. Nacos takes other requests a little later.
+func (c *connection) handshake(ctx, lifetime context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
-	a, err := c.ask(ctx, "ServerCheckRequest", struct{}{}, "")
+	a, err := c.roundTrip(ctx, "ServerCheckRequest", struct{}{}, "")
 	if err == nil {
 		err = a.refusal()
 	}
@@ -110,10 +110,10 @@ func (c *connection) begin(ctx, lifetime context.Context) error {
 	}
 	c.stream, err = c.client.NewStream(lifetime, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/BiRequestStream/requestBiStream")
 	if err != nil {
-		return plain(err)
+		return unwrapStatus(err)
 	}
 	setup := map[string]any{"clientVersion": "Qiao", "labels": map[string]string{"source": "sdk", "module": "naming"}}
-	return plain(c.send("ConnectionSetupRequest", setup))
+	return unwrapStatus(c.send("ConnectionSetupRequest", setup))
 }
 
 func (c *connection) send(kind string, body any) error {
@@ -144,7 +144,7 @@ func (c *connection) receive() {
 		var question struct {
 			RequestID string `json:"requestId"`
 		}
-		// Nacos wants an answer to each question, and asks again without one. A SetupAckRequest is none.
+		// Nacos repeats each of its requests until it is answered, except a SetupAckRequest.
 		if json.Unmarshal(p.body, &question) == nil && p.kind != "SetupAckRequest" {
 			if c.send(strings.TrimSuffix(p.kind, "Request")+"Response", map[string]any{"resultCode": success, "requestId": question.RequestID}) != nil {
 				return
@@ -169,7 +169,7 @@ func (c *connection) next() <-chan struct{} {
 	return c.pushed
 }
 
-// alive tells whether the connection is of use.
+// alive reports whether the connection is of use.
 func (c *connection) alive() bool {
 	select {
 	case <-c.ended:
@@ -179,7 +179,7 @@ func (c *connection) alive() bool {
 	}
 }
 
-// close disconnects. It may be repeated.
+// close disconnects. It may be called more than once.
 func (c *connection) close() {
 	c.cancel()
 	<-c.ended
@@ -216,7 +216,7 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 		var a answer
 		token, err := c.login.token(ctx, c.server)
 		if err == nil {
-			a, err = c.ask(ctx, kind, question, token)
+			a, err = c.roundTrip(ctx, kind, question, token)
 		}
 		switch {
 		case err != nil:
@@ -229,7 +229,7 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 			c.login.forget(token)
 		case a.ErrorCode == codeUnregistered && c.alive() && ctx.Err() == nil:
 			select {
-			case <-time.After(again):
+			case <-time.After(retryDelay):
 			case <-ctx.Done():
 			}
 		default:
@@ -241,8 +241,8 @@ func (c *connection) call(ctx context.Context, kind string, question any) (answe
 	}
 }
 
-// ask sends one question and reads the answer.
-func (c *connection) ask(ctx context.Context, kind string, question any, token string) (a answer, err error) {
+// roundTrip sends one request and reads the answer.
+func (c *connection) roundTrip(ctx context.Context, kind string, question any, token string) (a answer, err error) {
 	p, err := c.payload(kind, question)
 	if err != nil {
 		return a, err
@@ -252,7 +252,7 @@ func (c *connection) ask(ctx context.Context, kind string, question any, token s
 	}
 	var back payload
 	if err := c.client.Invoke(ctx, "/Request/request", p, &back); err != nil {
-		return a, plain(err)
+		return a, unwrapStatus(err)
 	}
 	if err := json.Unmarshal(back.body, &a); err != nil {
 		return a, fmt.Errorf("its answer is not JSON: %w", err)
@@ -260,8 +260,8 @@ func (c *connection) ask(ctx context.Context, kind string, question any, token s
 	return a, nil
 }
 
-// plain is an error of gRPC without its frame.
-func plain(err error) error {
+// unwrapStatus strips gRPC's prefix from an error.
+func unwrapStatus(err error) error {
 	if err == nil {
 		return nil
 	}

@@ -45,7 +45,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 	require.NoError(t, err)
 	defer c.close()
 	for ask(c.client, "HealthCheckRequest", "{}").ResultCode != success {
-		time.Sleep(again)
+		time.Sleep(retryDelay)
 	}
 	const service = `{"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": "seata-server", `
 	ask(c.client, "ServerCheckRequest", "{}")
@@ -53,7 +53,7 @@ func record(t *testing.T, address string) map[string]json.RawMessage {
 	ask(c.client, "InstanceRequest", service+`"type": "registerInstance", "instance": {"ip": "10.0.0.1", "port": 8091, "weight": 1, "healthy": true,
 		"enabled": true, "ephemeral": true, "clusterName": "default", "metadata": {}}}`)
 	for len(ask(c.client, "ServiceQueryRequest", service+`"cluster": "default", "healthyOnly": false}`).ServiceInfo.Hosts) == 0 {
-		time.Sleep(again)
+		time.Sleep(retryDelay)
 	}
 	return answers
 }

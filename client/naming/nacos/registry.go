@@ -16,7 +16,7 @@ import (
 // ErrClosed reports a Registry that is closed.
 var ErrClosed = errors.New("the registry in Nacos is closed")
 
-// Registry is the registry of one cluster of coordinators. It may be used concurrently.
+// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	servers []server
@@ -27,9 +27,9 @@ type Registry struct {
 
 	closed chan struct{}
 	once   sync.Once // closes it
-	// turn has room for who uses shared, the connection of Resolve and Watch.
-	turn   chan struct{}
-	shared *connection
+	// sharedLock is a semaphore that guards shared, the connection of Resolve and Watch.
+	sharedLock chan struct{}
+	shared     *connection
 }
 
 var (
@@ -45,7 +45,7 @@ func New(cfg Config) (*Registry, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &Registry{cfg: cfg, servers: servers, login: newLogin(cfg), documents: documents, turn: make(chan struct{}, 1), closed: make(chan struct{})}
+	r := &Registry{cfg: cfg, servers: servers, login: newLogin(cfg), documents: documents, sharedLock: make(chan struct{}, 1), closed: make(chan struct{})}
 	r.entries = naming.Entries{Logger: cfg.Logger, Of: "Nacos " + r.place()}
 	return r, nil
 }
@@ -57,12 +57,12 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 	return New(cfg)
 }
 
-// Close disconnects from Nacos; what still waits for an answer fails. Close the Client that uses the
-// Registry first. It may be repeated.
+// Close disconnects from Nacos; pending requests fail. Close the Client that uses the Registry first. It may be
+// called more than once.
 func (r *Registry) Close() error {
 	r.once.Do(func() { close(r.closed) })
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
+	r.sharedLock <- struct{}{}
+	defer func() { <-r.sharedLock }()
 	if r.shared != nil {
 		r.shared.close()
 	}
@@ -151,8 +151,8 @@ func (r *Registry) connect(ctx context.Context) (*connection, error) {
 // connected returns the connection of Resolve and Watch.
 func (r *Registry) connected(ctx context.Context) (*connection, error) {
 	select {
-	case r.turn <- struct{}{}:
-		defer func() { <-r.turn }()
+	case r.sharedLock <- struct{}{}:
+		defer func() { <-r.sharedLock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -178,7 +178,7 @@ func (r *Registry) nodes(ctx context.Context, c *connection) ([]instance, error)
 	return a.ServiceInfo.Hosts, err
 }
 
-// Resolve returns the nodes of the cluster, sorted. Entries that make no sense are left out, with a warning.
+// Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	c, err := r.connected(ctx)
 	if err != nil {
@@ -212,7 +212,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// watch does so until something goes wrong. It returns whether it had begun.
+// watch does so until something goes wrong. It reports whether it had begun.
 func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	c, err := r.connected(ctx)
 	if err != nil {

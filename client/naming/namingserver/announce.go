@@ -17,20 +17,20 @@ import (
 // processKey is the key of the metadata that tells processes apart which advertise the same address.
 const processKey = "qiao.process"
 
-// Announce implements naming.Announcer. The node is listed as long as it repeats that it is there. It is listed for
-// clients when at least one naming server lists it.
+// Announce implements naming.Announcer. The node is listed as long as it sends heartbeats. It is listed for clients
+// when at least one naming server lists it.
 func (r *Registry) Announce(ctx context.Context, address string, state func(error)) error {
-	l := &listing{registry: r, process: rand.Text(), at: make(map[*member]bool)}
+	l := &registration{registry: r, process: rand.Text(), at: make(map[*member]bool)}
 	var err error
 	if l.entry, err = newEntry(r.cfg, address, l.process); err != nil {
 		return err
 	}
-	naming.Keep(ctx, state, l.keep)
-	return l.end(ctx)
+	naming.Keep(ctx, state, l.keepAlive)
+	return l.deregister(ctx)
 }
 
-// listing is one node's entry.
-type listing struct {
+// registration is one node's entry.
+type registration struct {
 	registry *Registry
 	entry    entry
 	process  string
@@ -41,12 +41,12 @@ type listing struct {
 	told     bool             // that no group is mapped
 }
 
-// keep lists the node, calls listed, and keeps it listed until that fails or ctx ends.
-func (l *listing) keep(ctx context.Context, listed func()) error {
+// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	again := time.NewTicker(l.registry.cfg.Heartbeat)
 	defer again.Stop()
 	for {
-		if err := l.repeat(ctx); err != nil {
+		if err := l.heartbeat(ctx); err != nil {
 			return l.registry.wrap("list "+l.entry.Unit, err)
 		}
 		listed()
@@ -58,8 +58,8 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 	}
 }
 
-// repeat tells all naming servers that the node is there. The error says that none has heard it.
-func (l *listing) repeat(ctx context.Context) error {
+// heartbeat renews the node's registration at all naming servers. It fails if none has accepted it.
+func (l *registration) heartbeat(ctx context.Context) error {
 	groups, err := l.registry.groups(ctx)
 	if err != nil {
 		return fmt.Errorf("read the transaction groups: %w", err)
@@ -73,7 +73,7 @@ func (l *listing) repeat(ctx context.Context) error {
 			l.at[m] = true
 		}
 		if err == nil {
-			err = l.look(ctx, m)
+			err = l.warnDuplicate(ctx, m)
 		}
 		if err != nil {
 			trouble = errors.Join(trouble, err)
@@ -93,7 +93,7 @@ func (l *listing) repeat(ctx context.Context) error {
 }
 
 // serve puts groups into the entry. The naming server takes note of an entry that is newer than the one it has.
-func (l *listing) serve(groups []string) {
+func (l *registration) serve(groups []string) {
 	if len(groups) == 0 && !l.told {
 		l.told = true
 		l.registry.cfg.Logger.Warn("no client finds this node: no transaction group is mapped to its cluster; map one in the naming server's console, or with POST /naming/v1/addGroup there",
@@ -112,8 +112,8 @@ func (l *listing) serve(groups []string) {
 	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1)
 }
 
-// look warns once when the entry is another process's: one of the two would get what belongs to the other.
-func (l *listing) look(ctx context.Context, m *member) error {
+// warnDuplicate warns once when the entry is another process's: one of the two would get what belongs to the other.
+func (l *registration) warnDuplicate(ctx context.Context, m *member) error {
 	mine, other, err := l.owners(ctx, m)
 	if err == nil && other && !mine && !l.warned {
 		l.warned = true
@@ -122,9 +122,9 @@ func (l *listing) look(ctx context.Context, m *member) error {
 	return err
 }
 
-// owners tells whether the node's address is listed for this process, and for another. Without a group nobody can see
-// that.
-func (l *listing) owners(ctx context.Context, m *member) (mine, other bool, err error) {
+// owners reports whether the node's address is listed for this process, and for another. Without a group nobody can
+// see that.
+func (l *registration) owners(ctx context.Context, m *member) (mine, other bool, err error) {
 	if len(l.groups) == 0 {
 		return true, false, nil
 	}
@@ -141,8 +141,8 @@ func (l *listing) owners(ctx context.Context, m *member) (mine, other bool, err 
 	return mine, other, err
 }
 
-// end takes the node off the lists, unless the entry is another process's by now.
-func (l *listing) end(ctx context.Context) error {
+// deregister takes the node off the lists, unless the entry is another process's by now.
+func (l *registration) deregister(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	l.entry.Term = max(time.Now().UnixMilli(), l.entry.Term+1) // for clients that are between two questions
 	var trouble error

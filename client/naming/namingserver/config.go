@@ -19,7 +19,7 @@ import (
 // DefaultHeartbeat is what Java uses.
 const DefaultHeartbeat = 5 * time.Second
 
-// Config says where the naming servers are and which nodes are meant. Only Servers is required.
+// Config locates the naming servers and selects the coordinator nodes. Only Servers is required.
 type Config struct {
 	// Servers are the naming servers, each host:port, http://host:port or https://host:port.
 	Servers []string
@@ -34,17 +34,17 @@ type Config struct {
 	Username, Password string
 	// TLS is for naming servers with TLS. Nil with https:// uses the system's authorities.
 	TLS *tls.Config
-	// Heartbeat is how often Announce repeats that a node is there. The naming server forgets a node of which it has
+	// Heartbeat is how often Announce renews a node's registration. The naming server forgets a node of which it has
 	// not heard for 90 s, and says so to clients within a minute more, unless its own configuration has other times.
 	// Default 5 s, as in Java.
 	Heartbeat time.Duration
-	// Logger hears of entries that make no sense, of another process that is listed under a node's address, and of
+	// Logger gets warnings of invalid entries, of another process that is listed under a node's address, and of
 	// naming servers that do not list a node. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
 // FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
-// ("" is "default_tx_group"). See package file for the forms of files.
+// ("" is "default_tx_group"). See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, err := file.RegistrySettings(path, "seata")
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/webapi"
 )
 
-// pollFor is how long a naming server may wait for a change before it answers that there was none. A change between two
-// questions may be missed, so that the next answer must not be far.
+// pollFor is how long a naming server may wait for a change before it answers that there was none. A change between
+// two requests may be missed, so that the next answer must not be far.
 const pollFor = 10 * time.Second
 
 // errLogin reports a user whom a naming server does not know.

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 )
 
-// Registry is the registry of the coordinators that serve a transaction service group. It may be used concurrently.
+// Registry is the registry of the coordinators that serve a transaction service group. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	members []*member
@@ -42,8 +42,8 @@ func New(cfg Config) (*Registry, error) {
 // ServeGroups implements naming.Grouped, in place of Config.Group.
 func (r *Registry) ServeGroups(groups func(context.Context) ([]string, error)) { r.groups = groups }
 
-// Close disconnects from the naming servers; what still waits for an answer fails. Close the Client that uses the
-// Registry first. It may be repeated.
+// Close disconnects from the naming servers; pending requests fail. Close the Client that uses the Registry first. It
+// may be called more than once.
 func (r *Registry) Close() error {
 	for _, m := range r.members {
 		m.Close()
@@ -55,8 +55,8 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("naming server %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
 }
 
-// any returns the members, each time in another order.
-func (r *Registry) any() []*member {
+// shuffled returns the members, each time in another order.
+func (r *Registry) shuffled() []*member {
 	members := slices.Clone(r.members)
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	return members
@@ -83,14 +83,14 @@ func (r *Registry) addresses(nodes []node) []string {
 	return r.entries.Addresses(entries)
 }
 
-// Resolve returns the nodes that serve the group, sorted. Entries that make no sense are left out, with a warning.
+// Resolve returns the nodes that serve the group, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	group, err := r.group(ctx)
 	if err != nil {
 		return nil, r.wrap("resolve", err)
 	}
 	var trouble error
-	for _, m := range r.any() {
+	for _, m := range r.shuffled() {
 		nodes, _, err := m.discover(ctx, r.cfg.Namespace, group)
 		if addresses := r.addresses(nodes); err == nil && len(addresses) > 0 {
 			return addresses, nil
@@ -107,14 +107,14 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 // Watch implements naming.Watcher.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
-		if r.watch(ctx, r.any()[0], changed) {
+		if r.watch(ctx, r.shuffled()[0], changed) {
 			attempt = 0
 		}
 		naming.Pause(ctx, attempt)
 	}
 }
 
-// watch asks one naming server until something goes wrong. It returns whether it had begun.
+// watch asks one naming server until something goes wrong. It reports whether it had begun.
 func (r *Registry) watch(ctx context.Context, m *member, changed func()) (begun bool) {
 	group, err := r.group(ctx)
 	if err != nil {

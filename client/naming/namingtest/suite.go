@@ -34,7 +34,7 @@ type Server interface {
 	Restart()
 	// Forget removes the data of the killed server.
 	Forget()
-	// Freeze has it stand still with its connections open, and Thaw go on.
+	// Freeze suspends the server with its connections open, and Thaw resumes it.
 	Freeze()
 	Thaw()
 }
@@ -46,7 +46,7 @@ type System struct {
 	Open func(address, cluster string, log *slog.Logger) (Registry, error)
 	// Remove takes a node off the list of a cluster as somebody may by hand.
 	Remove func(t *testing.T, s Server, cluster, node string)
-	// Unfit are the scenarios that the system itself does not stand or does not know, by name, with the reason.
+	// Unfit maps the names of scenarios that the system does not support to the reason.
 	Unfit map[string]string
 }
 
@@ -189,7 +189,8 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Leave stops a node that is listed, and tells whether the registry has answered in time. Any other error fails the test.
+// Leave stops a node that is listed, and reports whether the registry has answered in time. Any other error fails the
+// test.
 func (n *Node) Leave() bool {
 	n.t.Helper()
 	began := time.Now()
@@ -211,7 +212,7 @@ func (n *Node) last() (state error, any bool) {
 	return n.states[len(n.states)-1], true
 }
 
-// AwaitListed returns when state has last heard that the node is listed.
+// AwaitListed waits until the node's last reported state is listed.
 func (n *Node) AwaitListed() {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool { err, any := n.last(); return any && err == nil }, patience, 5*time.Millisecond, "listed")
@@ -225,7 +226,7 @@ func (n *Node) RegisteredOnce(received int) {
 	require.LessOrEqual(n.t, received, 1+int(time.Since(n.began)/naming.RequestWait), "registrations")
 }
 
-// AwaitTrouble returns why the node is not listed, as soon as state has heard of reason.
+// AwaitTrouble waits until the node reports an error with reason, and returns it.
 func (n *Node) AwaitTrouble(reason string) (trouble error) {
 	n.t.Helper()
 	require.Eventually(n.t, func() bool {
@@ -250,7 +251,7 @@ func AwaitFound(t *testing.T, r naming.Resolver, want ...string) {
 	require.Eventually(t, func() bool { return finds(t, r, want) }, patience, 10*time.Millisecond, "%v", want)
 }
 
-// finds tells whether r resolves to want. A registry that has not answered has not said that there is none.
+// finds reports whether r resolves to want. A registry that has not answered has not said that there is none.
 func finds(t *testing.T, r naming.Resolver, want []string) bool {
 	addresses, err := r.Resolve(t.Context())
 	if len(want) == 0 {
@@ -268,7 +269,7 @@ func AwaitRefusal(t *testing.T, r naming.Resolver, reason string) {
 	}, patience, 10*time.Millisecond)
 }
 
-// Watch counts the changes that r tells of.
+// Watch counts the changes that r reports.
 func Watch(t *testing.T, r naming.Watcher) (changes chan struct{}) {
 	ctx, cancel := context.WithCancel(t.Context())
 	changes = make(chan struct{}, 1000)

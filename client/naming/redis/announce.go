@@ -19,13 +19,13 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return fmt.Errorf("registry in Redis: the node's own address: %w", err)
 	}
-	l := &listing{registry: r, entry: entry, value: rand.Text()}
-	naming.Keep(ctx, state, l.keep)
-	return l.end(ctx)
+	l := &registration{registry: r, entry: entry, value: rand.Text()}
+	naming.Keep(ctx, state, l.keepAlive)
+	return l.deregister(ctx)
 }
 
-// listing is one node's entry.
-type listing struct {
+// registration is one node's entry.
+type registration struct {
 	registry *Registry
 	entry    string
 	value    string // of the key: tells processes apart, as Java's does
@@ -33,10 +33,10 @@ type listing struct {
 	warned   bool   // of another process under the address
 }
 
-func (l *listing) key() string { return l.registry.prefix + l.entry }
+func (l *registration) key() string { return l.registry.prefix + l.entry }
 
-// keep lists the node, calls listed, and keeps it listed until that fails or ctx ends.
-func (l *listing) keep(ctx context.Context, listed func()) error {
+// keepAlive lists the node, calls listed, and keeps it listed until that fails or ctx ends.
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	again := time.NewTicker(refresh)
 	defer again.Stop()
 	for first := true; ; first = false {
@@ -53,9 +53,9 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 	}
 }
 
-// write writes the key, and tells of another process that has written it since. A node that is new on the
-// list says so to who listens.
-func (l *listing) write(ctx context.Context, first bool) error {
+// write writes the key, and warns of another process that has written it since. A node that is new on the list says
+// so to who listens.
+func (l *registration) write(ctx context.Context, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	before, err := l.registry.client.SetArgs(ctx, l.key(), l.value, goredis.SetArgs{Get: true, TTL: lifetime}).Result()
@@ -76,8 +76,8 @@ func (l *listing) write(ctx context.Context, first bool) error {
 // remove deletes a key if it has a value still.
 var remove = goredis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
 
-// end takes the node off the list at once, unless the key is another process's by now.
-func (l *listing) end(ctx context.Context) error {
+// deregister takes the node off the list at once, unless the key is another process's by now.
+func (l *registration) deregister(ctx context.Context) error {
 	if !l.listed {
 		return nil
 	}

@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/client/naming/file"
 )
 
-// Config says where Redis is and which nodes are meant. Only Address is required.
+// Config locates Redis and selects the coordinator nodes. Only Address is required.
 type Config struct {
 	// Address is Redis's host:port.
 	Address string
-	// Cluster is the name under which the coordinator's nodes are listed. Clients of Java find it by
-	// their transaction service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
+	// service group. Default "default".
 	Cluster string
 	// Username and Password are for a Redis with authentication; without a user it is the default one.
 	Username, Password string
@@ -25,13 +25,13 @@ type Config struct {
 	Database int
 	// TLS is for a Redis with TLS.
 	TLS *tls.Config
-	// Logger hears of entries that make no sense, and of another process that is listed under a node's
-	// address. Nil means slog.Default.
+	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
+	// means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction
-// service group ("" is "default_tx_group"). See package file for the forms of files.
+// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
+// ("" is "default_tx_group"). See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "redis", group)
 	if err != nil {

@@ -5,7 +5,6 @@
 // reads its [Config] from Seata's files. The keys and messages are those of Java Seata
 // (org.apache.seata.discovery.registry.redis.RedisRegistryServiceImpl), so either end can be Java.
 //
-// A node at 10.0.0.1:8091 of the cluster "default" has the key registry.redis.default_10.0.0.1:8091 for
-// five seconds, and writes it again every two. Nodes tell on the channel registry.redis.default that they
-// come and go.
+// A node at 10.0.0.1:8091 of the cluster "default" has the key registry.redis.default_10.0.0.1:8091 for five seconds,
+// and writes it again every two. Nodes publish on the channel registry.redis.default that they come and go.
 package redis

@@ -20,11 +20,11 @@ const (
 	// lifetime and refresh are those of Java's entries.
 	lifetime = 5 * time.Second
 	refresh  = 2 * time.Second
-	// scanned is how many keys Redis looks at for one request of a SCAN.
-	scanned = 1000
+	// scanCount is how many keys Redis looks at for one request of a SCAN.
+	scanCount = 1000
 )
 
-// Registry is the registry of one cluster of coordinators. It may be used concurrently.
+// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
 type Registry struct {
 	cfg     Config
 	client  *goredis.Client
@@ -61,8 +61,8 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 	return New(cfg)
 }
 
-// Close disconnects from Redis; what still waits for an answer fails. Close the Client that uses the
-// Registry first. It may be repeated.
+// Close disconnects from Redis; pending requests fail. Close the Client that uses the Registry first. It may be
+// called more than once.
 func (r *Registry) Close() error {
 	if err := r.client.Close(); err != nil && !errors.Is(err, goredis.ErrClosed) {
 		return fmt.Errorf("close the connection to Redis: %w", err)
@@ -74,13 +74,12 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("registry in Redis at %s: %s: %w", r.cfg.Address, what, err)
 }
 
-// Resolve returns the nodes of the cluster, sorted. Entries that make no sense are left out, with a
-// warning.
+// Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, naming.RequestWait)
 	defer cancel()
 	var entries []string
-	keys := r.client.Scan(ctx, 0, r.prefix+"*", scanned).Iterator()
+	keys := r.client.Scan(ctx, 0, r.prefix+"*", scanCount).Iterator()
 	for keys.Next(ctx) {
 		entries = append(entries, strings.TrimPrefix(keys.Val(), r.prefix))
 	}
@@ -95,8 +94,8 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	return addresses, nil
 }
 
-// Watch implements naming.Watcher. Redis tells what nodes say, but not that a key has expired: so the list
-// is also looked at now and again.
+// Watch implements naming.Watcher. Redis publishes the nodes' messages but not the expiry of a key, so the list is
+// also polled.
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		if r.watch(ctx, changed) {
@@ -106,7 +105,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 	}
 }
 
-// watch does so until something goes wrong. It returns whether it had begun.
+// watch does so until something goes wrong. It reports whether it had begun.
 func (r *Registry) watch(ctx context.Context, changed func()) (begun bool) {
 	messages := r.client.Subscribe(ctx, r.channel)
 	defer messages.Close()

@@ -27,7 +27,7 @@ const maxAnswer = 16 << 20
 // ErrClosed reports a Server that is closed.
 var ErrClosed = errors.New("the registry is closed")
 
-// Server is a server of a registry. It may be used concurrently.
+// Server is an HTTP client for one server of a registry. It is safe for concurrent use.
 type Server struct {
 	// Address is its host:port.
 	Address string
@@ -65,7 +65,7 @@ func New(address string, secure *tls.Config) (*Server, error) {
 	}}, nil
 }
 
-// Close has all questions fail. It may be repeated.
+// Close makes all requests fail. It may be called more than once.
 func (s *Server) Close() {
 	s.once.Do(func() { close(s.closed) })
 	s.client.CloseIdleConnections()
@@ -78,7 +78,7 @@ type Question struct {
 	Header       http.Header
 	// Body is sent as JSON unless it is nil.
 	Body any
-	// Wait is how long the server may keep the answer back, as for a change.
+	// Wait is how long the server may hold a long poll.
 	Wait time.Duration
 }
 
@@ -97,7 +97,7 @@ func (r *Refusal) Error() string {
 	return strings.TrimSuffix(fmt.Sprintf("it answers with HTTP status %d: %.300s", r.Code, r.Text), ": ")
 }
 
-// Refused tells whether an error is an answer with one of some statuses.
+// Refused reports whether an error is an answer with one of some statuses.
 func Refused(err error, codes ...int) bool {
 	var refusal *Refusal
 	if errors.As(err, &refusal) {
@@ -110,8 +110,8 @@ func Refused(err error, codes ...int) bool {
 	return false
 }
 
-// Ask asks a question and reads the JSON answer, unless that is nil. It returns the answer's header. The error wraps
-// a Refusal if the server does not answer with 200.
+// Ask sends a request and decodes the JSON response into answer, unless that is nil. It returns the response's
+// header. The error wraps a Refusal if the status is not 200.
 func (s *Server) Ask(ctx context.Context, q Question, answer any) (http.Header, error) {
 	select {
 	case <-s.closed:
@@ -176,7 +176,8 @@ func (s *Server) send(ctx context.Context, q Question) (*http.Response, error) {
 	return response, err
 }
 
-// Undone tells whether an error says that the server has not done what was asked, because it heard nothing or refused.
+// Undone reports whether an error means that the server did not execute the request, because it never received it or
+// refused it.
 func Undone(err error) bool {
 	var unsent *net.OpError
 	var refusal *Refusal

@@ -33,11 +33,11 @@ type Config struct {
 	// Bootstrap is the path of the file that says where the control plane is and who asks, in gRPC's form. Default: the
 	// file that the environment variable GRPC_XDS_BOOTSTRAP names, or the text in GRPC_XDS_BOOTSTRAP_CONFIG.
 	Bootstrap string
-	// Logger hears of endpoints that make no sense. Nil means slog.Default.
+	// Logger gets warnings of invalid endpoints. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// Registry knows the coordinators of one cluster. It may be used concurrently.
+// Registry knows the coordinators of one cluster. It is safe for concurrent use.
 type Registry struct {
 	cluster string
 	node    *core.Node
@@ -51,16 +51,16 @@ type Registry struct {
 	running sync.WaitGroup
 
 	mu    sync.Mutex
-	known knowledge
+	known snapshot
 }
 
-// knowledge is what the control plane has said last.
-type knowledge struct {
+// snapshot is the control plane's latest response.
+type snapshot struct {
 	// settled: there is an answer, or a reason why there is none. Otherwise one of them comes soon.
 	settled   bool
 	addresses []string
 	err       error
-	// answers counts the different ones; changed is closed when another knowledge takes the place of this one.
+	// answers counts the different ones; changed is closed when another snapshot replaces this one.
 	answers int
 	changed chan struct{}
 }
@@ -85,13 +85,14 @@ func New(cfg Config) (*Registry, error) {
 		entries: naming.Entries{Logger: cfg.Logger, Of: "xDS, cluster " + cfg.Cluster},
 		// As in gRPC's own client for xDS: a server may end a connection over which it is asked more often.
 		alive: keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 20 * time.Second},
-		known: knowledge{changed: make(chan struct{})},
+		known: snapshot{changed: make(chan struct{})},
 	}
 	r.begin = sync.OnceFunc(func() { r.running.Go(func() { r.follow(ctx) }) })
 	return r, nil
 }
 
-// Close disconnects from the control plane. Close the Client that uses the Registry first. It may be repeated.
+// Close disconnects from the control plane. Close the Client that uses the Registry first. It may be called more than
+// once.
 func (r *Registry) Close() error {
 	r.end()
 	r.begin() // it ends at once, and nobody starts it later
@@ -105,28 +106,28 @@ func (r *Registry) follow(ctx context.Context) {
 		server := r.servers[attempt%len(r.servers)]
 		answered, err := r.stream(ctx, server)
 		if ctx.Err() != nil {
-			r.learn(knowledge{settled: true, err: ErrClosed})
+			r.update(snapshot{settled: true, err: ErrClosed})
 			return
 		}
 		if answered {
 			// Control planes end streams now and then. Who asks meanwhile waits for the next one.
 			attempt = -1
-			r.learn(knowledge{})
+			r.update(snapshot{})
 		} else {
-			r.learn(knowledge{settled: true, err: fmt.Errorf("control plane %s: %w", server.URI, remedies.Explain(err))})
+			r.update(snapshot{settled: true, err: fmt.Errorf("control plane %s: %w", server.URI, remedies.Explain(err))})
 		}
 		naming.Pause(ctx, max(attempt, 0))
 	}
 }
 
-// learn puts something else in the place of what is known.
-func (r *Registry) learn(k knowledge) {
+// update replaces the snapshot.
+func (r *Registry) update(k snapshot) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.replace(k)
 }
 
-func (r *Registry) replace(k knowledge) {
+func (r *Registry) replace(k snapshot) {
 	k.answers, k.changed = r.known.answers, make(chan struct{})
 	if k.settled && k.err == nil {
 		k.answers++
@@ -140,11 +141,11 @@ func (r *Registry) silent() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.known.settled || r.known.err != nil {
-		r.replace(knowledge{settled: true})
+		r.replace(snapshot{settled: true})
 	}
 }
 
-func (r *Registry) now() knowledge {
+func (r *Registry) current() snapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.known
@@ -153,8 +154,8 @@ func (r *Registry) now() knowledge {
 // Resolve returns the endpoints that the control plane considers healthy, sorted.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	r.begin()
-	k := r.now()
-	for ; !k.settled; k = r.now() {
+	k := r.current()
+	for ; !k.settled; k = r.current() {
 		select {
 		case <-k.changed:
 		case <-ctx.Done():
@@ -175,7 +176,7 @@ func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 func (r *Registry) Watch(ctx context.Context, changed func()) {
 	r.begin()
 	for answers := 0; ; {
-		k := r.now()
+		k := r.current()
 		if k.answers != answers {
 			answers = k.answers
 			changed()

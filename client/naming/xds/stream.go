@@ -21,11 +21,11 @@ import (
 // endpoints is the type of the resource that is asked for.
 const endpoints = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
 
-// answerWait is how long a control plane may be silent until that means that it has nothing to say: it need not answer a
-// question about a name that it does not know.
+// answerWait is how long a control plane may be silent until that means that it has nothing to say: it need not
+// answer a request about a name that it does not know.
 const answerWait = 3 * time.Second
 
-// stream follows the cluster's endpoints until something goes wrong. It returns whether there was an answer.
+// stream follows the cluster's endpoints until something goes wrong. It reports whether there was an answer.
 func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bool, err error) {
 	conn, release, err := server.dial(r.alive)
 	if err != nil {
@@ -37,20 +37,20 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 	defer cancel()
 	s, err := discovery.NewAggregatedDiscoveryServiceClient(conn).StreamAggregatedResources(ctx)
 	if err != nil {
-		return false, plain(err)
+		return false, unwrapStatus(err)
 	}
 	question := &discovery.DiscoveryRequest{Node: r.node, TypeUrl: endpoints, ResourceNames: []string{r.cluster}}
 	silence := time.AfterFunc(answerWait, r.silent)
 	defer silence.Stop()
 	for {
 		if err := s.Send(question); err != nil && !errors.Is(err, io.EOF) { // Recv has the reason for an EOF
-			return answered, plain(err)
+			return answered, unwrapStatus(err)
 		}
 		answer, err := s.Recv()
 		if err != nil {
-			return answered, plain(err)
+			return answered, unwrapStatus(err)
 		}
-		// The next question says what became of this answer, and waits for another one.
+		// The next request acknowledges or rejects this response, and waits for another.
 		question = &discovery.DiscoveryRequest{
 			TypeUrl: endpoints, ResourceNames: question.ResourceNames, VersionInfo: question.VersionInfo, ResponseNonce: answer.Nonce,
 		}
@@ -63,14 +63,14 @@ func (r *Registry) stream(ctx context.Context, server controlPlane) (answered bo
 		// An answer that does not name the cluster is about others, unless it is the first one.
 		if listed || !answered {
 			silence.Stop()
-			r.learn(knowledge{settled: true, addresses: addresses})
+			r.update(snapshot{settled: true, addresses: addresses})
 		}
 		answered = true
 	}
 }
 
-// plain is an error of gRPC without its frame, with what to do.
-func plain(err error) error {
+// unwrapStatus strips gRPC's prefix from an error, and adds a remedy.
+func unwrapStatus(err error) error {
 	s, ok := status.FromError(err)
 	switch {
 	case !ok:
@@ -108,7 +108,7 @@ func (r *Registry) read(answer *discovery.DiscoveryResponse) (addresses []string
 	return nil, false, nil
 }
 
-// entry is an address as text. One that is no host and port becomes one that makes no sense.
+// entry is an address as text. One that is no host and port becomes one that is invalid.
 func entry(a *core.Address) string {
 	if s := a.GetSocketAddress(); s != nil {
 		return net.JoinHostPort(s.Address, strconv.FormatUint(uint64(s.GetPortValue()), 10))

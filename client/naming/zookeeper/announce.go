@@ -21,13 +21,13 @@ func (r *Registry) Announce(ctx context.Context, address string, state func(erro
 	if err != nil {
 		return fmt.Errorf("zookeeper: the node's own address: %w", err)
 	}
-	l := &listing{registry: r, path: r.path + "/" + entry}
-	naming.Keep(ctx, state, l.keep)
-	return l.end(ctx)
+	l := &registration{registry: r, path: r.path + "/" + entry}
+	naming.Keep(ctx, state, l.keepAlive)
+	return l.deregister(ctx)
 }
 
-// listing is one node's entry.
-type listing struct {
+// registration is one node's entry.
+type registration struct {
 	registry *Registry
 	path     string
 	listed   bool // the node has been
@@ -37,23 +37,25 @@ type listing struct {
 	warned   bool // of another process under the address
 }
 
-// owns tells whether an entry is this process's.
-func (l *listing) owns(entry *zk.Stat) bool { return slices.Contains(l.sessions, entry.EphemeralOwner) }
+// owns reports whether an entry is this process's.
+func (l *registration) owns(entry *zk.Stat) bool {
+	return slices.Contains(l.sessions, entry.EphemeralOwner)
+}
 
-// keep lists the node, calls listed, and returns when the entry is gone or ctx ends. The entry belongs to a session,
+// keepAlive lists the node, calls listed, and returns when the entry is gone or ctx ends. The entry belongs to a session,
 // which ends with its connection, so each new connection makes the entry again.
-func (l *listing) keep(ctx context.Context, listed func()) error {
+func (l *registration) keepAlive(ctx context.Context, listed func()) error {
 	var on *zk.Conn
 	for told := false; ; told = true {
 		var changes <-chan zk.Event
-		err := l.registry.ask(ctx, "list "+l.path, func(c *zk.Conn) (err error) {
+		err := l.registry.call(ctx, "list "+l.path, func(c *zk.Conn) (err error) {
 			if c != on {
-				if err := l.begin(c); err != nil {
+				if err := l.register(c); err != nil {
 					return err
 				}
 				on = c
 			}
-			changes, err = l.look(c)
+			changes, err = l.watch(c)
 			return err
 		})
 		if err != nil {
@@ -70,9 +72,9 @@ func (l *listing) keep(ctx context.Context, listed func()) error {
 	}
 }
 
-// look returns a channel that tells of the next change of the entry, or of the end of the connection, or an error if
+// watch returns a channel that tells of the next change of the entry, or of the end of the connection, or an error if
 // there is no entry.
-func (l *listing) look(c *zk.Conn) (changes <-chan zk.Event, err error) {
+func (l *registration) watch(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	exists, stat, changes, err := c.ExistsW(l.path)
 	switch {
 	case err != nil:
@@ -86,10 +88,10 @@ func (l *listing) look(c *zk.Conn) (changes <-chan zk.Event, err error) {
 	return changes, nil
 }
 
-// begin lists the node. The entry of the process that had the address before is replaced: it would
-// go when that one's session ends. (Java's server leaves it, and is not listed afterwards.) But a node
-// that was listed leaves the entry to another process that has taken it: look tells of that one.
-func (l *listing) begin(c *zk.Conn) error {
+// register lists the node. The entry of the process that had the address before is replaced: it would go when that one's
+// session ends. (Java's server leaves it, and is not listed afterwards.) But a node that was listed leaves the entry
+// to another process that has taken it: watch reports that one.
+func (l *registration) register(c *zk.Conn) error {
 	defer func() {
 		if session := c.SessionID(); session != 0 { // else there was no connection
 			l.sessions = append(l.sessions, session)
@@ -130,7 +132,7 @@ func (l *listing) begin(c *zk.Conn) error {
 }
 
 // parents makes the path of the cluster.
-func (l *listing) parents(c *zk.Conn) error {
+func (l *registration) parents(c *zk.Conn) error {
 	for _, path := range []string{"/registry", root, l.registry.path} {
 		if _, err := c.Create(path, []byte("true"), 0, zk.WorldACL(zk.PermAll)); err != nil && !errors.Is(err, zk.ErrNodeExists) {
 			return fmt.Errorf("create %s: %w", path, err)
@@ -139,12 +141,12 @@ func (l *listing) parents(c *zk.Conn) error {
 	return nil
 }
 
-// end takes the node off the list at once, unless the entry is another process's by now.
-func (l *listing) end(ctx context.Context) error {
+// deregister takes the node off the list at once, unless the entry is another process's by now.
+func (l *registration) deregister(ctx context.Context) error {
 	if len(l.sessions) == 0 {
 		return nil // it was never listed
 	}
-	return l.registry.ask(context.WithoutCancel(ctx), "take "+l.path+" off the list; its entry ends with its session", func(c *zk.Conn) error {
+	return l.registry.call(context.WithoutCancel(ctx), "take "+l.path+" off the list; its entry ends with its session", func(c *zk.Conn) error {
 		exists, stat, err := c.Exists(l.path)
 		if err != nil || !exists || !l.owns(stat) {
 			return err

@@ -39,7 +39,7 @@ func (r *Registry) Centre(document string) *Centre {
 }
 
 // CentreFromFile returns the Config with which Seata's own configuration file reaches the configuration centre
-// (config.type zk), and the path of the document for Registry.Centre. See package file for the forms of files.
+// (config.type zk), and the path of the document for Registry.Centre. See package file for the file formats.
 func CentreFromFile(path string) (cfg Config, document string, err error) {
 	get, err := file.CentreSettings(path, "zk")
 	return Config{Servers: Servers(get("serverAddr")), Username: get("username"), Password: get("password")}, get("nodePath"), err
@@ -56,7 +56,7 @@ func (n nodes) Place(node string) string {
 // Text implements centre.Keeper.
 func (n nodes) Text(ctx context.Context, node string) (string, error) {
 	var text []byte
-	err := n.registry.ask(ctx, "read "+node, func(conn *zk.Conn) error {
+	err := n.registry.call(ctx, "read "+node, func(conn *zk.Conn) error {
 		texts, err := read(conn, []string{node})
 		text = texts[node]
 		return err
@@ -67,7 +67,7 @@ func (n nodes) Text(ctx context.Context, node string) (string, error) {
 // Settings implements centre.Keeper.
 func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
 	values := make(map[string]string)
-	err := n.registry.ask(ctx, "read the settings under "+settingsRoot, func(conn *zk.Conn) error {
+	err := n.registry.call(ctx, "read the settings under "+settingsRoot, func(conn *zk.Conn) error {
 		children, _, err := conn.Children(settingsRoot)
 		if err != nil && !errors.Is(err, zk.ErrNoNode) {
 			return err
@@ -85,7 +85,7 @@ func (n nodes) Settings(ctx context.Context) (map[string]string, error) {
 	return values, err
 }
 
-// settings are the paths of those children of the root that are some.
+// settings returns the paths of the root's children that are settings.
 func settings(children []string) (paths []string, err error) {
 	for _, name := range children {
 		if slices.ContainsFunc(centre.Prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
@@ -98,7 +98,7 @@ func settings(children []string) (paths []string, err error) {
 	return paths, nil
 }
 
-// read returns what stands in the nodes that there are.
+// read returns the data of those nodes that exist.
 func read(conn *zk.Conn, paths []string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	var failure error
@@ -156,7 +156,7 @@ func (n nodes) Follow(ctx context.Context, node string, changed func()) {
 
 // watch adds the watches that are missing.
 func (n nodes) watch(ctx context.Context, document string, watches map[string]<-chan zk.Event) error {
-	return n.registry.ask(ctx, "watch the settings under "+settingsRoot, func(conn *zk.Conn) error {
+	return n.registry.call(ctx, "watch the settings under "+settingsRoot, func(conn *zk.Conn) error {
 		children, _, err := conn.Children(settingsRoot)
 		for watches[settingsRoot] == nil && (err == nil || errors.Is(err, zk.ErrNoNode)) {
 			var events <-chan zk.Event

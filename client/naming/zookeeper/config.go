@@ -16,27 +16,27 @@ import (
 // DefaultSessionTimeout is what Java uses.
 const DefaultSessionTimeout = 6 * time.Second
 
-// Config says where ZooKeeper is and which nodes are meant. Only Servers is required.
+// Config locates ZooKeeper and selects the coordinator nodes. Only Servers is required.
 type Config struct {
 	// Servers are the members of ZooKeeper, each host:port.
 	Servers []string
-	// Cluster is the name under which the coordinator's nodes are listed. Clients of Java find it
-	// by their transaction service group. Default "default".
+	// Cluster is the name under which the coordinator's nodes are listed. Java clients find it by their transaction
+	// service group. Default "default".
 	Cluster string
 	// Username and Password are for ZooKeeper's scheme digest.
 	Username, Password string
 	// TLS is for a ZooKeeper with TLS, and Servers then name its secure client port.
 	TLS *tls.Config
-	// SessionTimeout is how long a node stays listed that has died without a word. ZooKeeper may
-	// choose a longer one. Default 6 s, as in Java.
+	// SessionTimeout is how long a crashed node stays listed. ZooKeeper may choose a longer one. Default 6 s, as in
+	// Java.
 	SessionTimeout time.Duration
-	// Logger hears of entries that make no sense, and of another process that is listed under a
-	// node's address. Nil means slog.Default.
+	// Logger gets warnings of invalid entries, and of another process that is listed under a node's address. Nil
+	// means slog.Default.
 	Logger *slog.Logger
 }
 
-// FromFile returns the Config that Seata's own configuration files give the clients of a transaction
-// service group ("" is "default_tx_group"). See package file for the forms of files.
+// FromFile returns the Config that Seata's own configuration files give the clients of a transaction service group
+// ("" is "default_tx_group"). See package file for the file formats.
 func FromFile(path, group string) (Config, error) {
 	s, cluster, err := file.Registry(path, "zk", group)
 	if err != nil {

@@ -48,7 +48,7 @@ func (m *members) Connected() {
 	m.reached = true
 }
 
-// joined tells whether there has been a session with one of them.
+// joined reports whether there has been a session with one of them.
 func (m *members) joined() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -60,8 +60,8 @@ func (m *members) joined() bool {
 type dialer struct {
 	tls *tls.Config
 
-	mu      sync.Mutex
-	trouble error
+	mu        sync.Mutex
+	lastError error
 }
 
 // errOnce reports a connection that was lost, and is not made again.
@@ -97,17 +97,17 @@ func (d *dialer) dial(network, address string, timeout time.Duration) (net.Conn,
 func (d *dialer) note(err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.trouble = err
+	d.lastError = err
 }
 
 // explain adds to an error why there is no connection.
 func (d *dialer) explain(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.trouble == nil {
+	if d.lastError == nil {
 		return err
 	}
-	return fmt.Errorf("%w: %w", err, d.trouble)
+	return fmt.Errorf("%w: %w", err, d.lastError)
 }
 
 // connection tells the dialer what becomes of it: a server may refuse a certificate when the handshake is

@@ -18,7 +18,7 @@ const root = "/registry/zk"
 // ErrClosed reports a Registry that is closed.
 var ErrClosed = errors.New("the ZooKeeper registry is closed")
 
-// Registry is the registry of one cluster of coordinators. It may be used concurrently.
+// Registry is the registry of one cluster of coordinators. It is safe for concurrent use.
 type Registry struct {
 	cfg  Config
 	path string // of the cluster
@@ -55,8 +55,8 @@ func (r *Registry) OfCluster(name string) (naming.Resolver, error) {
 	return New(cfg)
 }
 
-// Close disconnects from ZooKeeper; what still waits for an answer fails. Close the Client that uses
-// the Registry first. It may be repeated.
+// Close disconnects from ZooKeeper; pending requests fail. Close the Client that uses the Registry first. It may be
+// called more than once.
 func (r *Registry) Close() error {
 	r.mu.Lock()
 	conn := r.conn
@@ -68,10 +68,10 @@ func (r *Registry) Close() error {
 	return nil
 }
 
-// silence keeps the library from writing by itself: what goes wrong is returned.
-type silence struct{}
+// discardLogger silences the library: errors are returned instead.
+type discardLogger struct{}
 
-func (silence) Printf(string, ...any) {}
+func (discardLogger) Printf(string, ...any) {}
 
 func (r *Registry) connected() (*zk.Conn, error) {
 	r.mu.Lock()
@@ -83,7 +83,7 @@ func (r *Registry) connected() (*zk.Conn, error) {
 		return r.conn, nil
 	}
 	hosts := new(members)
-	conn, events, err := zk.Connect(r.cfg.Servers, r.cfg.SessionTimeout, zk.WithLogger(silence{}), zk.WithLogInfo(false),
+	conn, events, err := zk.Connect(r.cfg.Servers, r.cfg.SessionTimeout, zk.WithLogger(discardLogger{}), zk.WithLogInfo(false),
 		zk.WithHostProvider(hosts), zk.WithDialer(r.dialer.once(hosts)))
 	if err != nil {
 		return nil, r.wrap("connect", err)
@@ -99,9 +99,9 @@ func (r *Registry) connected() (*zk.Conn, error) {
 	return conn, nil
 }
 
-// ask makes requests that take naming.RequestWait at most. The library waits for a server without end, so
+// call makes requests that take naming.RequestWait at most. The library waits for a server without end, so
 // who waits too long gives up the connection, with all that waits there; the next use makes another.
-func (r *Registry) ask(ctx context.Context, what string, requests func(c *zk.Conn) error) error {
+func (r *Registry) call(ctx context.Context, what string, requests func(c *zk.Conn) error) error {
 	conn, err := r.connected()
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func (r *Registry) ask(ctx context.Context, what string, requests func(c *zk.Con
 	defer cancel()
 	answered := make(chan error, 1)
 	go func() {
-		err := r.introduce(conn)
+		err := r.authenticate(conn)
 		if err == nil {
 			err = requests(conn)
 		}
@@ -134,8 +134,8 @@ func (r *Registry) ask(ctx context.Context, what string, requests func(c *zk.Con
 	return nil
 }
 
-// introduce tells ZooKeeper the password, if there is one, once on each connection.
-func (r *Registry) introduce(conn *zk.Conn) error {
+// authenticate sends the password, if there is one, once on each connection.
+func (r *Registry) authenticate(conn *zk.Conn) error {
 	r.mu.Lock()
 	known := r.cfg.Username == "" || r.known == conn
 	r.mu.Unlock()
@@ -164,11 +164,10 @@ func (r *Registry) wrap(what string, err error) error {
 	return fmt.Errorf("ZooKeeper at %s: %s: %w", strings.Join(r.cfg.Servers, ","), what, err)
 }
 
-// Resolve returns the nodes of the cluster, sorted. Entries that make no sense are left out, with a
-// warning.
+// Resolve returns the nodes of the cluster, sorted. Invalid entries are skipped, with a warning.
 func (r *Registry) Resolve(ctx context.Context) ([]string, error) {
 	var entries []string
-	err := r.ask(ctx, "read the coordinators of cluster "+r.cfg.Cluster, func(c *zk.Conn) (err error) {
+	err := r.call(ctx, "read the coordinators of cluster "+r.cfg.Cluster, func(c *zk.Conn) (err error) {
 		entries, _, err = c.Children(r.path)
 		if errors.Is(err, zk.ErrNoNode) {
 			err = nil
@@ -206,7 +205,7 @@ func (r *Registry) Watch(ctx context.Context, changed func()) {
 // nextChange returns a channel that tells of the next change of the list, or that the connection was
 // given up.
 func (r *Registry) nextChange(ctx context.Context) (events <-chan zk.Event, err error) {
-	err = r.ask(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
+	err = r.call(ctx, "watch "+r.path, func(c *zk.Conn) (err error) {
 		for {
 			if _, _, events, err = c.ChildrenW(r.path); !errors.Is(err, zk.ErrNoNode) {
 				return err

@@ -48,8 +48,8 @@ type Barrier struct {
 	Action string
 }
 
-// ErrNoBarrier: a call's headers do not say which branch it is for. It did not
-// come through package remote, or a proxy drops the headers.
+// ErrNoBarrier means that a call's headers do not say which branch it is for. It did not come through package remote,
+// or a proxy drops the headers.
 var ErrNoBarrier = errors.New("the call has no barrier headers")
 
 // maxText bounds an XID, and an action as the fence table keeps it.
@@ -105,11 +105,9 @@ func (b Barrier) Set(h http.Header) {
 	h.Set(HeaderAction, b.Action)
 }
 
-// Do runs fn in a local transaction of f's database, together with the record
-// that fn has run for this branch and operation, and commits it. A repeated
-// confirm or cancel, and a cancel whose try never came, return nil without fn.
-// What can never succeed answers true to Never. All other errors may be tried
-// again with the same call.
+// Do runs fn in a local transaction of f's database, together with the record that fn has run for this branch and
+// operation, and commits it. A repeated confirm or cancel, and a cancel whose try never came, return nil without fn.
+// Never reports whether an error is permanent. All other errors may be tried again with the same call.
 func (b Barrier) Do(ctx context.Context, f *fence.Fence, fn func(tx *sql.Tx) error) error {
 	branch := rm.Branch{XID: b.XID, ID: b.Branch, Type: protocol.TypeTCC, ResourceID: b.Action}
 	switch b.Op {
@@ -127,8 +125,8 @@ type refused struct{ error }
 
 func (r refused) Unwrap() error { return r.error }
 
-// Refuse marks an error of a try as the participant's final no, such as "not
-// enough in stock": the transaction rolls back. It returns nil for nil.
+// Refuse marks an error of a try as the participant's final refusal, such as "not enough in stock": the transaction
+// rolls back. It returns nil for nil.
 func Refuse(err error) error {
 	if err == nil {
 		return nil
@@ -136,16 +134,15 @@ func Refuse(err error) error {
 	return refused{err}
 }
 
-// Never tells whether repeating the call is of no use: a participant answers it
-// with 409 Conflict, or the gRPC status ABORTED.
+// Never reports whether an error is permanent: a participant answers it with 409 Conflict, or the gRPC status
+// ABORTED.
 func Never(err error) bool {
 	var r refused
 	return errors.As(err, &r) || errors.Is(err, fence.ErrSuspended) || errors.Is(err, fence.ErrContradiction)
 }
 
-// Handler serves the three operations of an action over HTTP: it reads the
-// barrier, runs fn by it, and answers 204, 400 without a barrier, 409 with what
-// Never answers true to, and 500 with other errors, which the caller repeats.
+// Handler serves the three operations of an action over HTTP: it reads the barrier, runs fn by it, and answers 204,
+// 400 without a barrier, 409 with permanent errors (see Never), and 500 with other errors, which the caller retries.
 // An error's text goes to the caller.
 func Handler(f *fence.Fence, fn func(tx *sql.Tx, b Barrier, r *http.Request) error) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -73,7 +73,7 @@ func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(c
 	names := f.callNames()
 	before := time.Now().Add(-keep).UTC().Format(timeFormat)
 	for last := ""; len(names) > 0; {
-		xids, err := f.standing(ctx, before, last, names)
+		xids, err := f.uncompensated(ctx, before, last, names)
 		if err != nil {
 			return deleted, fmt.Errorf("clean fence table %s of calls: %w", f.table, remedied(err))
 		}
@@ -92,13 +92,13 @@ func (f *Fence) CleanCalls(ctx context.Context, keep time.Duration, ended func(c
 	return deleted, nil
 }
 
-// ofCalls is the condition that a record is of a call that stands.
+// ofCalls selects the records of calls that were not compensated.
 func ofCalls(names []any) string {
 	return "status = ? AND gmt_modified < @ AND action_name IN (" + strings.TrimSuffix(strings.Repeat("?, ", len(names)), ", ") + ")"
 }
 
-// standing returns some transactions with calls that stand, in order, after last.
-func (f *Fence) standing(ctx context.Context, before, last string, names []any) (xids []string, err error) {
+// uncompensated returns the next page of transactions with such calls, after last.
+func (f *Fence) uncompensated(ctx context.Context, before, last string, names []any) (xids []string, err error) {
 	args := append([]any{last, tried, before}, names...)
 	rows, err := f.db.QueryContext(outside(ctx),
 		f.sql("SELECT DISTINCT xid FROM "+f.table+" WHERE xid > ? AND "+ofCalls(names)+" ORDER BY xid LIMIT ?"), append(args, cleanBatch)...)
@@ -138,11 +138,11 @@ type CleanerConfig struct {
 	// Ended, when not nil, has records of calls with a compensation cleaned, too;
 	// give it tm.Manager.Ended. Without it they stay for ever. See Fence.CleanCalls.
 	Ended func(ctx context.Context, xid string) (bool, error)
-	// Logger hears of failures. Nil means slog.Default.
+	// Logger logs failures. Nil means slog.Default.
 	Logger *slog.Logger
 }
 
-// Cleaner cleans a fence table again and again.
+// Cleaner cleans a fence table periodically.
 type Cleaner struct {
 	stop    context.CancelFunc
 	stopped sync.WaitGroup

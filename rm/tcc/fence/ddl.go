@@ -9,9 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/script/ddl"
 )
 
-// DDL is the script of script/client/tcc/db that makes the table, named DefaultTable, for
-// a database/sql driver: "mysql" (MariaDB too), "pgx" or "sqlite". It changes nothing
-// where the table is.
+// DDL is the script of script/client/tcc/db that creates the table, named DefaultTable, for a database/sql driver:
+// "mysql" (MariaDB too), "pgx" or "sqlite". It changes nothing where the table is.
 func DDL(driver string) (string, error) {
 	name := map[string]string{"mysql": "mysql", "pgx": "postgresql", "sqlite": "sqlite"}[driver]
 	if name == "" {
@@ -21,7 +20,8 @@ func DDL(driver string) (string, error) {
 	return string(script), err
 }
 
-// CreateTable makes the table, named DefaultTable, where it is missing. It is an error if one is there that lacks columns.
+// CreateTable creates the table, named DefaultTable, where it is missing. It is an error if one is there that lacks
+// columns.
 func CreateTable(ctx context.Context, db *sql.DB, driver string) error {
 	script, err := DDL(driver)
 	if err != nil {

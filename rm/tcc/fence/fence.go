@@ -22,15 +22,14 @@ const DefaultTable = "tcc_fence_log"
 
 // Errors of a fence. Match them with errors.Is.
 var (
-	// ErrSuspended: the branch has been tried or cancelled before, so its try
-	// must not run (again). The transaction is rolling back.
+	// ErrSuspended means that the branch has been tried or cancelled before, so its try must not run (again). The
+	// transaction is rolling back.
 	ErrSuspended = errors.New("the fence already has a record of the branch")
-	// ErrNotTried: confirm found no record of a try. The action may run on
-	// another database than its try did, or the try failed and its error was
-	// dropped. Retryable.
+	// ErrNotTried means that confirm found no record of a try. The action may run on another database than its try
+	// did, or the try failed and its error was dropped. Retryable.
 	ErrNotTried = errors.New("the fence has no record of a try")
-	// ErrContradiction: the branch has already ended the other way. It cannot be
-	// fixed by repeating; somebody has to look.
+	// ErrContradiction means that the branch has already ended the other way. It cannot be fixed by repeating; an
+	// operator must intervene.
 	ErrContradiction = errors.New("the branch has already ended the other way")
 )
 
@@ -56,7 +55,7 @@ func (s status) String() string {
 // timeFormat is read by MySQL and PostgreSQL and orders as text on SQLite. Times are UTC.
 const timeFormat = "2006-01-02 15:04:05.000"
 
-// Fence keeps the records of one database. It may be used concurrently.
+// Fence keeps the records of one database. It is safe for concurrent use.
 type Fence struct {
 	db    *sql.DB
 	table string
@@ -86,10 +85,9 @@ func (f *Fence) callNames() (names []any) {
 
 var tableName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?$`)
 
-// New returns a fence on table, or on DefaultTable when table is empty. The
-// table must exist (see script/client/tcc/db). db should reach the database
-// directly; if it is one that takes part in global transactions itself, the
-// fence sees to it that it does not do so here.
+// New returns a fence on table, or on DefaultTable when table is empty. The table must exist (see
+// script/client/tcc/db). db should reach the database directly; if it is one that takes part in global transactions
+// itself, the fence ensures that it does not do so here.
 func New(db *sql.DB, table string) (*Fence, error) {
 	if table == "" {
 		table = DefaultTable
@@ -150,7 +148,7 @@ func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error)
 		return fmt.Errorf("try of branch %d of %s: %w, or gets one: its cancel has come: %w", b.ID, b.XID, ErrSuspended, err)
 	}
 	if refused != nil {
-		if s, lookErr := f.look(ctx, b); lookErr == nil && s != absent {
+		if s, lookErr := f.readStatus(ctx, b); lookErr == nil && s != absent {
 			return fmt.Errorf("try of branch %d of %s: %w: %s", b.ID, b.XID, ErrSuspended, s)
 		}
 	}
@@ -177,7 +175,7 @@ func (f *Fence) Confirm(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) er
 
 // confirmed is nil when a branch that is not tried was confirmed before.
 func (f *Fence) confirmed(ctx context.Context, b rm.Branch) error {
-	s, err := f.look(ctx, b)
+	s, err := f.readStatus(ctx, b)
 	switch {
 	case err != nil:
 		return err
@@ -201,7 +199,7 @@ func (f *Fence) Cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 }
 
 func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
-	s, err := f.look(ctx, b)
+	s, err := f.readStatus(ctx, b)
 	if err != nil {
 		return err
 	}
@@ -213,7 +211,7 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 		}
 		// A try that was under way may have committed meanwhile.
 		var lookErr error
-		if s, lookErr = f.look(ctx, b); lookErr != nil || s == absent {
+		if s, lookErr = f.readStatus(ctx, b); lookErr != nil || s == absent {
 			return errors.Join(err, lookErr)
 		}
 	}
@@ -241,19 +239,19 @@ func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.
 			return fmt.Errorf("update of the fence record: %w", remedied(err))
 		}
 		if n, err := result.RowsAffected(); err != nil || n == 0 {
-			return cmp.Or(err, errAsItWas)
+			return cmp.Or(err, errUnchanged)
 		}
 		found = true
 		return fn(tx)
 	})
-	if !found && errors.Is(err, errAsItWas) {
+	if !found && errors.Is(err, errUnchanged) {
 		err = nil
 	}
 	return found, err
 }
 
-// errAsItWas ends a local transaction that has changed nothing.
-var errAsItWas = errors.New("nothing to change")
+// errUnchanged ends a local transaction that has changed nothing.
+var errUnchanged = errors.New("nothing to change")
 
 // remedied says what to do if the table is missing.
 func remedied(err error) error {
@@ -276,8 +274,8 @@ func (f *Fence) insert(ctx context.Context, tx *sql.Tx, b rm.Branch, s status) e
 	return nil
 }
 
-// look reads the branch's committed status outside of any transaction.
-func (f *Fence) look(ctx context.Context, b rm.Branch) (status, error) {
+// readStatus reads the branch's committed status outside of any transaction.
+func (f *Fence) readStatus(ctx context.Context, b rm.Branch) (status, error) {
 	var s status
 	err := f.db.QueryRowContext(outside(ctx),
 		f.sql("SELECT status FROM "+f.table+" WHERE xid = ? AND branch_id = ?"), b.XID, b.ID).Scan(&s)

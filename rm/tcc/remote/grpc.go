@@ -25,7 +25,7 @@ const (
 	statusAborted = 10
 )
 
-func (p *Participants) askGRPC(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
+func (p *Participants) invokeGRPC(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
 	message := make([]byte, grpcPrefix, grpcPrefix+len(c.Body))
 	binary.BigEndian.PutUint32(message[1:], uint32(len(c.Body)))
 	message = append(message, c.Body...)

@@ -20,8 +20,8 @@ const (
 	maxReason = 400
 )
 
-// askHTTP posts the body. Any 2xx is a yes.
-func (p *Participants) askHTTP(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
+// invokeHTTP posts the body. Any 2xx is a success.
+func (p *Participants) invokeHTTP(ctx context.Context, u *url.URL, b barrier.Barrier, c Call) ([]byte, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, u.String(), bytes.NewReader(c.Body))
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func exchange(client *http.Client, r *http.Request) (*http.Response, []byte, err
 	return response, body, nil
 }
 
-// reason is what a participant says of its no, for an error's text.
+// reason formats a participant's refusal for an error's text.
 func reason(body []byte) string {
 	return strings.ToValidUTF8(strings.TrimSpace(string(body[:min(len(body), maxReason)])), "")
 }

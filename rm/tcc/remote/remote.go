@@ -15,8 +15,8 @@ import (
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 )
 
-// ErrRefused: the participant answered that it will never do what was asked: 409
-// Conflict, or the gRPC status ABORTED. After a try, roll back.
+// ErrRefused means that the participant answered that it will never do what was asked: 409 Conflict, or the gRPC
+// status ABORTED. After a try, roll back.
 var ErrRefused = errors.New("the participant refuses")
 
 // Config describes the calls of one application.
@@ -31,9 +31,8 @@ type Config struct {
 	TLS *tls.Config
 	// DirectGRPC connects to grpc:// URLs directly, not through the HTTP proxy that HTTPS_PROXY or HTTP_PROXY names.
 	DirectGRPC bool
-	// TryTimeout ends a try; zero leaves it the transaction's time-out. Timeout
-	// ends one call of confirm or cancel; default 10 s. Retry says how these two
-	// are repeated; see tcc.Action.
+	// TryTimeout ends a try; zero leaves it the transaction's time-out. Timeout ends one call of confirm or cancel;
+	// default 10 s. Retry says how these two are retried; see tcc.Action.
 	TryTimeout, Timeout time.Duration
 	Retry               tcc.Retry
 	// Allow, when not nil, is asked before every URL is called, in all three
@@ -82,8 +81,7 @@ func parse(text string) (*url.URL, error) {
 	return u, nil
 }
 
-// Participants calls services that know no coordinator. It may be used
-// concurrently.
+// Participants calls services that know no coordinator. It is safe for concurrent use.
 type Participants struct {
 	cfg    Config
 	handle *tcc.Handle[Call]
@@ -177,7 +175,7 @@ func (p *Participants) Call(ctx context.Context, c Call) ([]byte, error) {
 }
 
 func (p *Participants) try(ctx context.Context, c Call) error {
-	body, err := p.ask(ctx, barrier.Try, c.Try, c)
+	body, err := p.invoke(ctx, barrier.Try, c.Try, c)
 	if answer, ok := ctx.Value(answerKey{}).(*[]byte); ok {
 		*answer = body
 	}
@@ -186,7 +184,7 @@ func (p *Participants) try(ctx context.Context, c Call) error {
 
 // end confirms or cancels. A participant that refuses needs a person.
 func (p *Participants) end(ctx context.Context, op barrier.Op, target string, c Call) error {
-	_, err := p.ask(ctx, op, target, c)
+	_, err := p.invoke(ctx, op, target, c)
 	if errors.Is(err, ErrRefused) {
 		return tcc.Unretryable(err)
 	}
@@ -205,16 +203,16 @@ func (p *Participants) allowed(target string) (*url.URL, error) {
 	return u, nil
 }
 
-func (p *Participants) ask(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
+func (p *Participants) invoke(ctx context.Context, op barrier.Op, target string, c Call) ([]byte, error) {
 	u, err := p.allowed(target)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", op, err)
 	}
 	branch, _ := tcc.BranchFrom(ctx)
 	b := barrier.Barrier{XID: branch.XID, Branch: branch.ID, Op: op, Action: branch.ResourceID}
-	ask := p.askHTTP
+	ask := p.invokeHTTP
 	if u.Scheme == "grpc" || u.Scheme == "grpcs" {
-		ask = p.askGRPC
+		ask = p.invokeGRPC
 	}
 	answer, err := ask(ctx, u, b, c)
 	if err != nil {

@@ -83,7 +83,7 @@ func (s Suite[DB]) on(t *testing.T, server string) {
 	}
 }
 
-// among tells whether a list, with spaces between its words, has the word.
+// among reports whether a list, with spaces between its words, has the word.
 func among(list, word string) bool { return strings.Contains(" "+list+" ", " "+word+" ") }
 
 // subject is a database and the ORM's handle of it.

@@ -84,8 +84,8 @@ func buildJava(ctx context.Context, root string) ([]string, error) {
 	}, nil
 }
 
-// upToDate tells whether Maven, which takes seconds, has nothing to do: it wrote the list
-// of libraries after the last change of the sources, and all of them are still there.
+// upToDate reports whether Maven, which takes seconds, has nothing to do: it wrote the list of libraries after the
+// last change of the sources, and all of them are still there.
 func upToDate(list, sources string) bool {
 	written, err := os.Stat(list)
 	if err != nil {

@@ -69,9 +69,8 @@ func (c Config) needsServer() bool { return len(c.Java) > 0 || c.Mode == service
 // overDubbo: the services in Go are those of samples/shop/overdubbo.
 func (c Config) overDubbo() bool { return c.RPC == "dubbo" || c.RPC == "triple" }
 
-// NeedsIsolation tells whether the shop runs only in a network namespace, with
-// Host a child.IsolatedAddress: Dubbo in Java refuses to listen on a loopback
-// address, and on any other one it would be open to the neighbourhood.
+// NeedsIsolation reports whether the shop runs only in a network namespace, with Host a child.IsolatedAddress: Dubbo
+// in Java refuses to listen on a loopback address, and on any other one it would be open to the neighbourhood.
 func (c Config) NeedsIsolation() bool { return c.overDubbo() && len(c.Java) > 0 }
 
 func (c Config) language(name string) string {

@@ -89,5 +89,5 @@ func (p Path) reportedOutcome() string {
 	return Open
 }
 
-// Decided tells whether the service that began it has said what is to become of it.
+// Decided reports whether the service that began it has said what is to become of it.
 func (p Path) Decided() bool { return p.Asked != "" || len(p.Reported) > 0 }

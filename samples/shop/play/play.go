@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// ErrUsage: a setting is wrong.
+// ErrUsage means that a setting is wrong.
 var ErrUsage = errors.New("wrong setting")
 
 // Report is everything that a shop did.
@@ -42,7 +42,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		return report, err
 	}
 	w := newWatch(cfg.language, steps)
-	s, err := openShop(ctx, cfg, atFirst, w)
+	s, err := openShop(ctx, cfg, initialGoods, w)
 	if err != nil {
 		return report, err
 	}
@@ -70,7 +70,7 @@ func (s *show) run(ctx context.Context, cfg Config) (Report, error) {
 		told = append(told, answered{o.order, o.Answer, o.Outcome})
 	}
 	var err error
-	if report.Books, err = s.audit(ctx, atFirst, told); err != nil {
+	if report.Books, err = s.audit(ctx, initialGoods, told); err != nil {
 		return report, err
 	}
 	printBooks(s.out, report.Books)

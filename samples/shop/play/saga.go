@@ -35,9 +35,9 @@ func stepName(resource string) string {
 	return name
 }
 
-// doer is the service that does a branch's work: of a saga's step the one that the
+// executor is the service that does a branch's work: of a saga's step the one that the
 // engine calls, of any other branch the one that registers it.
-func (w *watch) doer(service string, r *protocol.BranchRegister) string {
+func (w *watch) executor(service string, r *protocol.BranchRegister) string {
 	if doer := w.steps[stepName(r.ResourceID)]; r.Type == protocol.TypeSaga && doer != "" {
 		return doer
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// ErrInconsistent: the report says what differs.
+// ErrInconsistent means that the report says what differs.
 var ErrInconsistent = errors.New("the shop's books do not agree")
 
 // Answers that a customer gets.

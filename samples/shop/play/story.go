@@ -9,8 +9,8 @@ import (
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
-// atFirst is the shop before the first order.
-var atFirst = goods{
+// initialGoods is the shop before the first order.
+var initialGoods = goods{
 	stock:   map[string]int64{"lamp": 100},
 	balance: map[string]int64{"ann": 1000, "bob": 50_000, "carl": 5},
 }

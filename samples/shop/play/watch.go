@@ -21,15 +21,15 @@ type watch struct {
 
 	mu      sync.Mutex
 	paths   []*Path
-	asked   map[question]protocol.Message // requests without an answer yet
-	merged  map[question][]protocol.Message
+	pending map[requestKey]protocol.Message // requests without an answer yet
+	merged  map[requestKey][]protocol.Message
 	onAsk   func(service string, m protocol.Message) // see at
 	errs    []error
 	changed chan struct{} // closed and replaced at each change
 }
 
-// question names a request: ids count per connection.
-type question struct {
+// requestKey identifies a request: ids count per connection.
+type requestKey struct {
 	service    string
 	connection int
 	id         int64
@@ -37,7 +37,7 @@ type question struct {
 
 func newWatch(language func(string) string, steps steps) *watch {
 	return &watch{
-		language: language, steps: steps, asked: map[question]protocol.Message{}, merged: map[question][]protocol.Message{},
+		language: language, steps: steps, pending: map[requestKey]protocol.Message{}, merged: map[requestKey][]protocol.Message{},
 		changed: make(chan struct{}),
 	}
 }
@@ -48,14 +48,14 @@ func (w *watch) at(service string, do func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.onAsk = func(s string, m protocol.Message) {
-		if r, ok := m.(*protocol.BranchRegister); ok && w.doer(s, r) == service {
+		if r, ok := m.(*protocol.BranchRegister); ok && w.executor(s, r) == service {
 			w.onAsk = nil
 			do()
 		}
 	}
 }
 
-// drop takes back what at asked for, and tells whether it has not happened yet.
+// drop takes back what at asked for, and reports whether it has not happened yet.
 func (w *watch) drop() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -86,7 +86,7 @@ func (w *watch) of(service string) func(wiretap.Event) {
 			w.errs = append(w.errs, fmt.Errorf("a message of the %s service: %w", service, err))
 			return
 		}
-		q := question{service, e.Connection, header.ID}
+		q := requestKey{service, e.Connection, header.ID}
 		if e.Direction == wiretap.ToTarget {
 			w.fromService(q, message, e.At)
 		} else {
@@ -97,34 +97,34 @@ func (w *watch) of(service string) func(wiretap.Event) {
 	}
 }
 
-// fromService sees requests, and the answers to orders of phase two.
-func (w *watch) fromService(q question, m protocol.Message, now time.Time) {
+// fromService sees requests, and the answers to phase-two requests.
+func (w *watch) fromService(q requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.Merged:
 		w.merged[q] = m.Messages
 		for i, inner := range m.Messages {
 			if i < len(m.IDs) {
-				w.fromService(question{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+				w.fromService(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
 			}
 		}
 	case *protocol.BatchResult:
 		for i, inner := range m.Messages {
-			w.fromService(question{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+			w.fromService(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
 		}
 	case *protocol.BranchCommitResult:
 		w.ended(m.BranchOutcome, now)
 	case *protocol.BranchRollbackResult:
 		w.ended(m.BranchOutcome, now)
 	case *protocol.GlobalBegin, *protocol.GlobalCommit, *protocol.GlobalRollback, *protocol.GlobalReport, *protocol.BranchRegister, *protocol.BranchReport:
-		w.asked[q] = m
+		w.pending[q] = m
 		if w.onAsk != nil {
 			w.onAsk(q.service, m)
 		}
 	}
 }
 
-// fromCoordinator sees answers, and orders of phase two.
-func (w *watch) fromCoordinator(q question, m protocol.Message, now time.Time) {
+// fromCoordinator sees answers, and phase-two requests.
+func (w *watch) fromCoordinator(q requestKey, m protocol.Message, now time.Time) {
 	switch m := m.(type) {
 	case *protocol.MergedResult:
 		requests := w.merged[q]
@@ -135,15 +135,15 @@ func (w *watch) fromCoordinator(q question, m protocol.Message, now time.Time) {
 		}
 	case *protocol.BatchResult:
 		for i, inner := range m.Messages {
-			w.fromCoordinator(question{q.service, q.connection, int64(m.IDs[i])}, inner, now)
+			w.fromCoordinator(requestKey{q.service, q.connection, int64(m.IDs[i])}, inner, now)
 		}
 	case *protocol.BranchCommit:
-		w.ordered(m.BranchOrder)
+		w.phaseTwoRequested(m.BranchOrder)
 	case *protocol.BranchRollback:
-		w.ordered(m.BranchOrder)
+		w.phaseTwoRequested(m.BranchOrder)
 	default:
-		if request, ok := w.asked[q]; ok {
-			delete(w.asked, q)
+		if request, ok := w.pending[q]; ok {
+			delete(w.pending, q)
 			w.answered(q.service, request, m, now)
 		}
 	}
@@ -183,7 +183,7 @@ func (w *watch) registered(service string, r *protocol.BranchRegister, answer *p
 	if p == nil {
 		return // not of this shop
 	}
-	service = w.doer(service, r)
+	service = w.executor(service, r)
 	b := Branch{Service: service, Language: w.language(service), Mode: r.Type.String(), ID: answer.BranchID, OneMillis: now.Sub(p.began).Milliseconds()}
 	switch {
 	case answer.Code != protocol.ResultSuccess:
@@ -207,7 +207,7 @@ func (w *watch) decided(xid, asked string, status protocol.GlobalStatus) {
 	}
 }
 
-func (w *watch) ordered(o protocol.BranchOrder) {
+func (w *watch) phaseTwoRequested(o protocol.BranchOrder) {
 	if b, _ := w.branch(o.XID, o.BranchID); b != nil {
 		b.Orders++
 	}

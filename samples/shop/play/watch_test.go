@@ -20,11 +20,11 @@ func newTalk() talk {
 }
 
 func (w talk) toCoordinator(service string, id int64, m protocol.Message) {
-	w.fromService(question{service, 1, id}, m, time.Now())
+	w.fromService(requestKey{service, 1, id}, m, time.Now())
 }
 
 func (w talk) toService(service string, id int64, m protocol.Message) {
-	w.fromCoordinator(question{service, 1, id}, m, time.Now())
+	w.fromCoordinator(requestKey{service, 1, id}, m, time.Now())
 }
 
 func (w talk) begin() {

@@ -20,8 +20,7 @@ const (
 	// StatusRefused: the reason is in the body; nothing has changed, or it is being
 	// undone.
 	StatusRefused = http.StatusConflict
-	// StatusFailed: nothing has changed, or it is being undone; it may work at another
-	// time.
+	// StatusFailed means that nothing has changed, or it is being undone; it may work at another time.
 	StatusFailed = http.StatusServiceUnavailable
 	// StatusUnknown: it may have worked.
 	StatusUnknown = http.StatusInternalServerError

@@ -10,7 +10,7 @@ import (
 	"slices"
 )
 
-// ErrUsage: an argument is wrong.
+// ErrUsage means that an argument is wrong.
 var ErrUsage = errors.New("wrong argument")
 
 // Main runs the service that the arguments describe until ctx ends, or the input,

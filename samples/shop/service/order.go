@@ -40,7 +40,7 @@ func (s *orderService) place(ctx context.Context, o Order) error {
 	})
 }
 
-// unknown tells whether an order may have been placed although place failed.
+// unknown reports whether an order may have been placed although place failed.
 func unknown(err error) bool {
 	var away *tm.Unavailable
 	return errors.Is(err, tm.ErrOutcomeUnknown) || errors.Is(err, tm.ErrHeuristic) || errors.Is(err, errOpen) || (errors.As(err, &away) && away.Op == "commit" && !away.SafeToRetry)

@@ -26,8 +26,8 @@ func stockStep() step[Taking] {
 	}
 }
 
-// stockAction is takeStock under TCC. The fence sees to it that each function runs
-// once at most, and that a cancel which came first keeps its try out.
+// stockAction is takeStock under TCC. The fence ensures that each function runs once at most, and that a cancel which
+// came first keeps its try out.
 func stockAction() fence.Action[Taking] {
 	return fence.Action[Taking]{
 		Name: "stock-take",

@@ -12,12 +12,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// orderQueue is how many orders may wait for each resource. More are dropped:
-// the coordinator repeats what is not answered.
-const orderQueue = 4096
+// maxQueuedTasks is how many phase-two requests may wait for each resource. More are dropped: the coordinator retries
+// unanswered ones.
+const maxQueuedTasks = 4096
 
-// dispatcher runs phase-two orders, a few at a time for each resource, so that
-// a slow resource delays no other, nor the reader of a connection.
+// dispatcher runs phase-two requests, a few at a time for each resource, so that a slow resource delays no other, nor
+// the reader of a connection.
 type dispatcher struct {
 	resources *rm.Manager
 	log       *slog.Logger
@@ -28,32 +28,30 @@ type dispatcher struct {
 	withdraw func(conn *rpc.Conn, resource string)
 
 	mu      sync.Mutex
-	lanes   map[string]*lane
+	queues  map[string]*taskQueue
 	closing bool
 	running sync.WaitGroup
 }
 
-// lane is the work for one resource.
-type lane struct {
+// taskQueue holds the tasks of one resource.
+type taskQueue struct {
 	workers int
-	waiting []*order
-	// accepted are the orders that wait or run, but for those that are not about
-	// a branch.
-	accepted map[orderKey]*order
-	// full: orders have been dropped since half of the queue was last free.
+	waiting []*task
+	// accepted has the queued and running tasks that concern a branch.
+	accepted map[taskKey]*task
+	// full: tasks have been dropped since half of the queue was last free.
 	full bool
 }
 
-// order is a request of the coordinator and the connection to answer on. A
-// coordinator repeats an order that takes long; a repetition takes the place of
-// the request that it repeats, so that a branch is worked on by one worker only.
-type order struct {
-	key     orderKey
+// task is a phase-two request and the connection to respond on. The coordinator retries a slow request; the retry
+// replaces the original in its task, so that only one worker handles a branch.
+type task struct {
+	key     taskKey
 	conn    *rpc.Conn
 	request rpc.Request
 }
 
-type orderKey struct {
+type taskKey struct {
 	kind   protocol.TypeCode
 	xid    string
 	branch int64
@@ -63,11 +61,11 @@ func newDispatcher(resources *rm.Manager, traces *tracing.Branches, cfg Config) 
 	return &dispatcher{
 		resources: resources, log: cfg.Logger,
 		workers: cfg.OrderConcurrency, timeout: cfg.OrderTimeout,
-		lanes: make(map[string]*lane), traces: traces,
+		queues: make(map[string]*taskQueue), traces: traces,
 	}
 }
 
-// submit takes an order, to run until ctx ends; it never blocks.
+// submit queues a request, to run until ctx ends. It never blocks.
 func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) {
 	resource, key, ok := subjectOf(r.Message)
 	if !ok {
@@ -76,9 +74,9 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	l := d.lanes[resource]
+	l := d.queues[resource]
 	if l == nil {
-		l = &lane{accepted: make(map[orderKey]*order)}
+		l = &taskQueue{accepted: make(map[taskKey]*task)}
 	}
 	if earlier := l.accepted[key]; earlier != nil {
 		earlier.conn, earlier.request = conn, r
@@ -88,13 +86,13 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		d.refuse(conn, r, resource)
 		return
 	}
-	d.lanes[resource] = l
-	o := &order{key, conn, r}
+	d.queues[resource] = l
+	o := &task{key, conn, r}
 	switch {
 	case l.workers < d.workers:
 		l.workers++
 		d.running.Go(func() { d.work(ctx, resource, l, o) })
-	case len(l.waiting) < orderQueue:
+	case len(l.waiting) < maxQueuedTasks:
 		l.waiting = append(l.waiting, o)
 	default:
 		if !l.full {
@@ -103,12 +101,12 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		l.full = true
 		return
 	}
-	if key != (orderKey{}) {
+	if key != (taskKey{}) {
 		l.accepted[key] = o
 	}
 }
 
-// refuse has another process get an order, now and not when the last one here has ended.
+// refuse makes the coordinator send a request to another process now, and not only when this one has drained.
 func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
 	o, _ := branchOf(r.Message)
 	outcome := protocol.BranchOutcome{TxResult: protocol.Failure(protocol.ExceptionUnknown, "this process is shutting down"), XID: o.XID, BranchID: o.BranchID}
@@ -127,19 +125,18 @@ func (d *dispatcher) refuse(conn *rpc.Conn, r rpc.Request, resource string) {
 	_ = conn.Reply(r, answer, nil) // without an answer the order is given again
 }
 
-// subjectOf returns the resource that an order is for; key is zero for one that
-// is not about a branch.
-func subjectOf(m protocol.Message) (resource string, key orderKey, ok bool) {
+// subjectOf returns the resource that a request is for; key is zero for one that is not about a branch.
+func subjectOf(m protocol.Message) (resource string, key taskKey, ok bool) {
 	if o, ok := branchOf(m); ok {
-		return o.ResourceID, orderKey{m.TypeCode(), o.XID, o.BranchID}, true
+		return o.ResourceID, taskKey{m.TypeCode(), o.XID, o.BranchID}, true
 	}
 	if o, ok := m.(*protocol.UndoLogDelete); ok {
-		return o.ResourceID, orderKey{}, true
+		return o.ResourceID, taskKey{}, true
 	}
-	return "", orderKey{}, false
+	return "", taskKey{}, false
 }
 
-// branchOf returns what an order says about a branch.
+// branchOf returns the branch that a request names.
 func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 	switch m := m.(type) {
 	case *protocol.BranchCommit:
@@ -150,39 +147,39 @@ func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 	return o, false
 }
 
-// work runs o, then what waits in the lane.
-func (d *dispatcher) work(ctx context.Context, resource string, l *lane, o *order) {
+// work runs a task, then those that are queued.
+func (d *dispatcher) work(ctx context.Context, resource string, l *taskQueue, o *task) {
 	for ok := true; ok; o, ok = d.next(resource, l) {
 		d.run(ctx, l, o)
 	}
 }
 
-// next returns the next order of the lane, or retires the worker.
-func (d *dispatcher) next(resource string, l *lane) (*order, bool) {
+// next dequeues a task, or retires the worker.
+func (d *dispatcher) next(resource string, l *taskQueue) (*task, bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(l.waiting) > 0 {
 		o := l.waiting[0]
 		l.waiting = l.waiting[1:]
-		l.full = l.full && len(l.waiting) > orderQueue/2
+		l.full = l.full && len(l.waiting) > maxQueuedTasks/2
 		return o, true
 	}
 	l.workers--
 	if l.workers == 0 {
-		delete(d.lanes, resource)
+		delete(d.queues, resource)
 	}
 	return nil, false
 }
 
-// run carries an order out and answers on the connection that brought it last.
-// If that is gone, the coordinator asks again over another.
-func (d *dispatcher) run(ctx context.Context, l *lane, o *order) {
+// run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
+// over another.
+func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task) {
 	ctx, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
 	d.mu.Lock()
 	message := o.request.Message
 	d.mu.Unlock()
-	answer := d.obey(ctx, message, o.key)
+	answer := d.execute(ctx, message, o.key)
 	d.mu.Lock()
 	delete(l.accepted, o.key)
 	conn, request := o.conn, o.request
@@ -199,8 +196,8 @@ func (d *dispatcher) run(ctx context.Context, l *lane, o *order) {
 	}
 }
 
-// obey carries an order out, as a part of the trace that the branch belongs to.
-func (d *dispatcher) obey(ctx context.Context, message protocol.Message, branch orderKey) protocol.Message {
+// execute handles a request, in the trace that its branch belongs to.
+func (d *dispatcher) execute(ctx context.Context, message protocol.Message, branch taskKey) protocol.Message {
 	name := map[protocol.TypeCode]string{protocol.TypeBranchCommit: "qiao branch commit", protocol.TypeBranchRollback: "qiao branch rollback"}[branch.kind]
 	if name == "" {
 		return d.resources.Handle(ctx, message)
@@ -212,8 +209,7 @@ func (d *dispatcher) obey(ctx context.Context, message protocol.Message, branch 
 	return answer
 }
 
-// drain takes no more orders and waits for those that run or wait, as long as
-// ctx allows.
+// drain stops accepting requests and waits for the running and queued ones, until ctx ends.
 func (d *dispatcher) drain(ctx context.Context) error {
 	d.mu.Lock()
 	d.closing = true

@@ -37,15 +37,15 @@ func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z'
 var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VALUES": true,
 	"SHOW": true, "EXPLAIN": true, "DESCRIBE": true, "DESC": true}
 
-// reads tells a query that locks nothing, as far as its text tells. It runs in a
-// read-only transaction, where the database refuses what writes all the same.
+// reads reports whether a query's text shows no locking. It runs in a read-only transaction, where the database
+// refuses what writes all the same.
 func reads(d schema.Dialect, query string) bool {
 	if !readVerbs[firstWord(query)] {
 		return false
 	}
 	if strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") { // it may be several statements
 		modes := []sqlparse.Mode{0}
-		if readsOtherwise(d, query) {
+		if dependsOnSQLMode(d, query) {
 			modes = append(modes, sqlparse.PlainBackslashes)
 		}
 		for _, mode := range modes {
@@ -72,13 +72,13 @@ func reads(d schema.Dialect, query string) bool {
 	return true
 }
 
-// readsOtherwise tells a text whose statements may end elsewhere under another sql_mode.
-func readsOtherwise(d schema.Dialect, query string) bool {
+// dependsOnSQLMode reports whether a text may split into other statements under another sql_mode.
+func dependsOnSQLMode(d schema.Dialect, query string) bool {
 	return d == schema.MySQL && strings.Contains(query, ";") && strings.Contains(query, `\`)
 }
 
-// endsTransaction tells whether a statement that begins with the words of verb ends
-// the transaction that it runs in.
+// endsTransaction reports whether a statement that begins with the words of verb ends the transaction that it runs
+// in.
 func endsTransaction(verb string) bool {
 	words := strings.Fields(verb)
 	if len(words) == 0 {
@@ -95,8 +95,8 @@ func endsTransaction(verb string) bool {
 	return false
 }
 
-// setsTransaction tells whether a text that has a statement with the word may change
-// what the session's transactions are like.
+// setsTransaction reports whether a text that has a statement with the word may change what the session's
+// transactions are like.
 func setsTransaction(word, query string) bool {
 	upper := strings.ToUpper(query)
 	return word == "SET" && (strings.Contains(upper, "TRANSACTION") || strings.Contains(upper, "AUTOCOMMIT"))

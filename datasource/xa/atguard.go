@@ -23,8 +23,8 @@ import (
 // changed one of these rows before is known to the coordinator by then, and cannot be rolled
 // back meanwhile, as that takes the very row that this branch has locked.
 
-// ErrNotIsolated: AT branches on the same database may have changed the rows of the branch.
-// The error says why that cannot be found out.
+// ErrNotIsolated means that AT branches on the same database may have changed the rows of the branch. The error says
+// why that cannot be found out.
 var ErrNotIsolated = errors.New("the XA branch cannot be isolated from AT branches (if none works on its rows, give datasource.NoIsolation to WithXA)")
 
 type noIsolationKey struct{}
@@ -34,22 +34,21 @@ func WithoutIsolation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, noIsolationKey{}, true)
 }
 
-// Times between and for questions about tables that are locked, with the branch's own
-// locks held.
+// The interval and the limit for polling table locks, while the branch holds its own.
 const (
 	tablePoll = 20 * time.Millisecond
 	tableWait = 100 * time.Millisecond
 )
 
-// others keeps a branch apart from AT's. Nil is the one of a branch that need not be.
-type others struct {
+// atGuard isolates a branch from AT's. It is nil for a branch that needs no isolation.
+type atGuard struct {
 	coordinator rm.TableChecker
 	tables      []string
 }
 
-// keepApart prepares a branch for the questions, and finds out whether the coordinator has an
-// answer before anything is changed.
-func (r *Resource) keepApart(ctx context.Context, x string) (*others, error) {
+// newATGuard returns a branch's guard. It checks that the coordinator supports table lock queries before anything is
+// changed.
+func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	if !r.cfg.BesideAT || ctx.Value(noIsolationKey{}) != nil {
 		return nil, nil
 	}
@@ -60,11 +59,11 @@ func (r *Resource) keepApart(ctx context.Context, x string) (*others, error) {
 	if err := checker.CheckTables(ctx, x, r.cfg.ResourceID, nil); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)
 	}
-	return &others{coordinator: checker}, nil
+	return &atGuard{coordinator: checker}, nil
 }
 
-// note lists the tables of a statement that is about to run.
-func (o *others) note(ctx context.Context, t *localTx, query string) error {
+// addTables lists the tables of a statement that is about to run.
+func (o *atGuard) addTables(ctx context.Context, t *localTx, query string) error {
 	if o == nil {
 		return nil
 	}
@@ -75,13 +74,13 @@ func (o *others) note(ctx context.Context, t *localTx, query string) error {
 
 // check returns a *rm.LockConflict while an AT branch of another transaction has changed
 // rows of the branch's tables.
-func (o *others) check(ctx context.Context, t *localTx) error {
+func (o *atGuard) check(ctx context.Context, t *localTx) error {
 	if o == nil {
 		return nil
 	}
 	r := t.conn.res
 	var tables []string
-	err := r.borrow(ctx, func(other asker) (err error) {
+	err := r.borrow(ctx, func(other querier) (err error) {
 		tables, err = r.db.touched(ctx, other, *t.conn.at)
 		return err
 	})
@@ -104,13 +103,15 @@ func (o *others) check(ctx context.Context, t *localTx) error {
 	}
 }
 
-// touches is nothing: the database itself tells what the transaction has touched.
-func (d *postgresDatabase) touches(context.Context, asker, string) ([]string, error) { return nil, nil }
+// touches returns nothing, because PostgreSQL itself reports the tables: see touched.
+func (d *postgresDatabase) touches(context.Context, querier, string) ([]string, error) {
+	return nil, nil
+}
 
 // touched: reading alone takes ACCESS SHARE. Foreign keys lock rows of the tables that they
 // refer to. AT may lock the rows of a partition under the name of the table above it. Another
 // session sees tables that the transaction has dropped or renamed as AT knows them.
-func (d *postgresDatabase) touched(ctx context.Context, other asker, p place) ([]string, error) {
+func (d *postgresDatabase) touched(ctx context.Context, other querier, p sessionID) ([]string, error) {
 	rows, err := other.query(ctx, "SELECT c.relname FROM pg_locks l "+
 		"CROSS JOIN LATERAL (SELECT l.relation AS id UNION SELECT relid FROM pg_partition_ancestors(l.relation)) t JOIN pg_class c ON c.oid = t.id "+
 		"WHERE l.pid = "+strconv.FormatInt(p.Session, 10)+" AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock' "+
@@ -123,12 +124,14 @@ func (d *postgresDatabase) touched(ctx context.Context, other asker, p place) ([
 	return tables, err
 }
 
-func (d *mysqlDatabase) touched(context.Context, asker, place) ([]string, error) { return nil, nil }
+func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, error) {
+	return nil, nil
+}
 
 // touches lists the tables that a statement names, and those that change with them by
 // foreign keys.
-func (d *mysqlDatabase) touches(ctx context.Context, s asker, query string) ([]string, error) {
-	if query == lent {
+func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([]string, error) {
+	if query == rawQuery {
 		return nil, fmt.Errorf("%w: what is done on the driver's own connection may change any table", ErrNotIsolated)
 	}
 	session, err := s.query(ctx, "SELECT DATABASE(), @@sql_mode")
@@ -170,7 +173,7 @@ func (d *mysqlDatabase) touches(ctx context.Context, s asker, query string) ([]s
 
 // follow lists the tables that change with others by foreign keys, and refuses what changes
 // tables that nobody names.
-func (d *mysqlDatabase) follow(ctx context.Context, s asker, tables []string) (more []string, err error) {
+func (d *mysqlDatabase) follow(ctx context.Context, s querier, tables []string) (more []string, err error) {
 	in := " IN (" + literals(tables) + ")"
 	rows, err := s.query(ctx, "SELECT 'is a view', table_name FROM information_schema.tables"+
 		" WHERE table_schema = DATABASE() AND table_type = 'VIEW' AND table_name"+in+
@@ -193,7 +196,7 @@ func (d *mysqlDatabase) follow(ctx context.Context, s asker, tables []string) (m
 }
 
 // refuseRoutines refuses calls of what is stored in the database and may change any table.
-func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s asker, functions []string) error {
+func (d *mysqlDatabase) refuseRoutines(ctx context.Context, s querier, functions []string) error {
 	for _, f := range functions {
 		if strings.Contains(f, ".") {
 			return stored(f)

@@ -12,8 +12,8 @@ import (
 
 // However many callers come again, a node that begins a hundred transactions a second is asked for not many more than two
 // hundred, and for all that are wanted as soon as it begins them.
-func TestANodeIsSparedItsRefusals(t *testing.T) {
-	var c crowd
+func TestThrottleLimitsBeginsAtABusyNode(t *testing.T) {
+	var c throttle
 	now := time.Unix(1000, 0)
 	refusal := rpc.Response{Head: map[string]string{protocol.HeadBusy: "200"}}
 	room := 0.0
@@ -21,16 +21,16 @@ func TestANodeIsSparedItsRefusals(t *testing.T) {
 		for range 1000 {
 			now = now.Add(time.Millisecond)
 			room = min(room+most/1000, 10)
-			if answer, ok := c.refuses(now); ok {
+			if answer, ok := c.rejects(now); ok {
 				require.Equal(t, refusal, answer)
 				continue
 			}
 			asked++
 			if room < 1 {
-				c.heard(refusal, now)
+				c.record(refusal, now)
 				continue
 			}
-			c.heard(rpc.Response{}, now)
+			c.record(rpc.Response{}, now)
 			begun++
 			room--
 		}

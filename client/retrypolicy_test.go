@@ -1,0 +1,113 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/rpc"
+)
+
+// Each line is what follows an attempt at a request of that kind.
+func TestRetryPolicy(t *testing.T) {
+	const none, key, keyAtOurs = 0, 1, 2 // the request has no key; has one; and the node knows keys
+	const first, late = 0, maxRetries
+	for _, test := range []struct {
+		kind     requestKind
+		event    outcome
+		doubt    bool // before this attempt
+		key      int
+		refusals int
+		want     retryDecision
+	}{
+		{kindCommit, answered, true, none, late, returnResponse},
+		{kindIdempotent, unsendable, false, none, first, reject},
+
+		{kindIdempotent, unsent, false, none, late, retryAny},
+		{kindRegister, unsent, false, none, late, retryAny},
+		{kindRegister, unsent, true, keyAtOurs, late, retryOnlyQiao},
+
+		{kindBegin, unanswered, false, none, first, retryAny},
+		{kindCommit, unanswered, false, none, late, retryAny},
+		{kindRollback, unanswered, false, none, late, retryAny},
+		{kindIdempotent, unanswered, false, none, late, retryAny},
+		{kindIdempotent, unanswered, false, keyAtOurs, first, retryPreferQiao}, // an AT branch
+		{kindIdempotent, unanswered, false, key, first, retryPreferQiao},
+		{kindRegister, unanswered, false, keyAtOurs, first, retryOnlyQiao},
+		{kindRegister, unanswered, false, key, first, giveUp},
+		{kindRegister, unanswered, false, none, first, giveUp},
+
+		{kindBegin, leaving, false, none, late, retryAny},
+
+		{kindBegin, notHere, false, none, first, retryAny},
+		{kindRegister, notHere, false, none, first, retryAny},
+		{kindIdempotent, notHere, false, none, late, returnResponse},
+		{kindRegister, notHere, true, keyAtOurs, late, retryOnlyQiao},
+		{kindRollback, notHere, false, none, late, returnResponse},
+		{kindCommit, notHere, false, none, late, retryAny},
+
+		{kindCommit, refused, false, none, first, retryAny},
+		{kindRollback, refused, false, none, first, retryAny},
+		{kindCommit, refused, false, none, late, returnResponse},
+		{kindIdempotent, refused, false, none, first, returnResponse},
+		{kindRegister, refused, true, keyAtOurs, first, returnResponse}, // such as a row that is locked
+
+		{kindCommit, unwritten, false, none, late, retryAny},
+		{kindCommit, unconfirmed, false, none, late, retryAny},
+		{kindRollback, unwritten, false, none, first, retryAny},
+		{kindRollback, unconfirmed, false, none, late, giveUp},
+		{kindIdempotent, unwritten, false, none, first, giveUp},
+		{kindRegister, unwritten, false, keyAtOurs, first, giveUp},
+		{kindRegister, unwritten, true, keyAtOurs, late, retryOnlyQiao},
+		{kindRegister, unconfirmed, false, keyAtOurs, late, retryOnlyQiao},
+		{kindRegister, unconfirmed, false, none, first, giveUp},
+	} {
+		s := retryState{
+			kind: test.kind, outcome: test.event, key: test.key != none, qiao: test.key == keyAtOurs,
+			inDoubt: test.doubt || test.event.leavesDoubt(), retries: test.refusals,
+		}
+		assert.Equal(t, test.want, s.next(), "%+v", s)
+	}
+	for event, verdicts := range map[outcome][2]retryDecision{refused: {returnResponse, retryAny}, unwritten: {giveUp, retryAny}} {
+		for i, several := range []bool{false, true} { // another node may begin
+			assert.Equal(t, verdicts[i], retryState{kind: kindBegin, outcome: event, several: several}.next())
+		}
+	}
+}
+
+func TestOutcomeOfAnAttempt(t *testing.T) {
+	refusal := func(code protocol.ExceptionCode, key, value string) rpc.Response {
+		return rpc.Response{Message: &protocol.GlobalCommitResult{TxResult: protocol.Failure(code, "no")}, Head: map[string]string{key: value}}
+	}
+	lost := func(cause error, sent bool) error { return fmt.Errorf("node: %w", &rpc.Error{Err: cause, Sent: sent}) }
+	for _, test := range []struct {
+		answer rpc.Response
+		err    error
+		want   outcome
+	}{
+		{rpc.Response{Message: &protocol.GlobalCommitResult{TxResult: protocol.OK()}}, nil, answered},
+		{rpc.Response{Message: &protocol.RegisterTMResult{}}, nil, answered},
+		{refusal(protocol.ExceptionGlobalTransactionNotExist, "", ""), nil, answered},
+		{refusal(protocol.ExceptionTransactionTimeout, "", ""), nil, answered},
+		{refusal(protocol.ExceptionFailedStore, "", ""), nil, refused},
+		{refusal(protocol.ExceptionNotRaftLeader, "", ""), nil, notHere},
+		{refusal(protocol.ExceptionFailedLockGlobalTransaction, "", ""), nil, notHere},
+		{refusal(protocol.ExceptionBeginFailed, protocol.HeadLeaving, "1"), nil, leaving},
+		{refusal(protocol.ExceptionBeginFailed, protocol.HeadBusy, "200"), nil, notHere},
+		{refusal(protocol.ExceptionFailedStore, protocol.HeadStore, protocol.Unwritten), nil, unwritten},
+		{refusal(protocol.ExceptionUnknown, protocol.HeadStore, protocol.MaybeWritten), nil, unconfirmed},
+		{rpc.Response{}, lost(rpc.ErrClosed, false), unsent},
+		{rpc.Response{}, lost(rpc.ErrOverloaded, false), unsent},
+		{rpc.Response{}, lost(context.Canceled, false), unsent},
+		{rpc.Response{}, lost(rpc.ErrClosed, true), unanswered},
+		{rpc.Response{}, lost(rpc.ErrTimeout, true), unanswered},
+		{rpc.Response{}, lost(context.DeadlineExceeded, true), unanswered},
+		{rpc.Response{}, lost(io.ErrShortBuffer, false), unsendable},
+	} {
+		assert.Equal(t, test.want, outcomeOf(test.answer, test.err), "%+v %v", test.answer, test.err)
+	}
+}
