@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	tables "github.com/qiao-tx/qiao/script/client/outbox/db"
 	"github.com/qiao-tx/qiao/script/ddl"
 )
@@ -75,7 +76,7 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	} {
 		rows, err := db.QueryContext(outside(ctx), "SELECT 1 FROM "+table+" WHERE 1 = 0")
 		switch {
-		case err != nil && isMissing(err):
+		case sqlerr.NoTable(err):
 			return nil, fmt.Errorf("outbox: %w: create the table %s with qiao %s", err, table, command)
 		case err != nil:
 			return nil, fmt.Errorf("outbox: look for the table %s: %w", table, err)
@@ -85,11 +86,6 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 		}
 	}
 	return o, nil
-}
-
-// isMissing reports whether an error of a database says that a table does not exist.
-func isMissing(err error) bool {
-	return wrap.MySQLNumber(err) == 1146 || wrap.SQLState(err) == "42P01" || strings.Contains(err.Error(), "no such table") // SQLite has no code for it
 }
 
 // DDL is the script of script/client/outbox/db that creates the tables, for a database/sql driver: "mysql" (MariaDB

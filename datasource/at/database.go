@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // database is what differs between the databases beyond the text of SQL.
@@ -55,8 +56,6 @@ type database struct {
 	busy func(error) bool
 	// noColumn tells that a statement names a column which is not there, or has another type than when it was prepared.
 	noColumn func(error) bool
-	// noTable tells that a statement names a table which is not there.
-	noTable func(error) bool
 }
 
 func databaseOf(d schema.Dialect) database {
@@ -77,7 +76,6 @@ func databaseOf(d schema.Dialect) database {
 			attempt:       execute,
 			busy:          sqliteBusyOrLocked,
 			noColumn:      func(error) bool { return false }, // what is known of its tables is never old
-			noTable:       func(err error) bool { return strings.Contains(err.Error(), "no such table") },
 		}
 	}
 	return database{
@@ -87,12 +85,11 @@ func databaseOf(d schema.Dialect) database {
 		mendable:      func(error) bool { return false },
 		commitFailed:  mysqlCommitFailed,
 		deadlock:      mysqlRaced,
-		duplicate:     func(err error) bool { return wrap.MySQLNumber(err) == mysqlDuplicate },
+		duplicate:     sqlerr.Duplicate,
 		constraint:    mysqlConstraint,
 		attempt:       execute,
 		busy:          func(error) bool { return false },
 		noColumn:      func(err error) bool { return wrap.MySQLNumber(err) == mysqlNoColumn },
-		noTable:       func(err error) bool { return wrap.MySQLNumber(err) == mysqlNoTable },
 	}
 }
 
@@ -120,7 +117,6 @@ const (
 	mysqlNoColumn    = 1054
 	mysqlDuplicate   = 1062
 	mysqlMayNot      = 1142
-	mysqlNoTable     = 1146
 	mysqlTruncated   = 1265
 	mysqlNoParent    = 1452
 	mysqlHasChildren = 1451
@@ -178,13 +174,7 @@ const (
 
 // sqliteCode is the primary result code of an error of any of the drivers that
 // tell it by a method; 0 for other errors.
-func sqliteCode(err error) int {
-	var coded interface{ Code() int }
-	if errors.As(err, &coded) {
-		return coded.Code() & 0xff
-	}
-	return 0
-}
+func sqliteCode(err error) int { return sqlerr.SQLiteCode(err) & 0xff }
 
 func sqliteStatementOnly(err error) bool {
 	switch sqliteCode(err) {

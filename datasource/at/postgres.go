@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // postgresDatabase is what PostgreSQL does its own way. A failed statement
@@ -30,11 +31,10 @@ func postgresDatabase() database {
 			state := wrap.SQLState(err)
 			return state == postgresDeadlock || state == postgresSerialization
 		},
-		duplicate:  func(err error) bool { return wrap.SQLState(err) == postgresDuplicate },
+		duplicate:  sqlerr.Duplicate,
 		constraint: func(err error) bool { return strings.HasPrefix(wrap.SQLState(err), postgresConstraint) },
 		attempt:    postgresAttempt,
 		busy:       func(error) bool { return false },
-		noTable:    func(err error) bool { return wrap.SQLState(err) == postgresNoTable },
 		noColumn: func(err error) bool {
 			state := wrap.SQLState(err)
 			return state == postgresNoColumn || state == postgresUnsupported && strings.Contains(err.Error(), "cached plan")
@@ -72,10 +72,8 @@ func postgresAttempt(ctx context.Context, s session, statement string, args []an
 // SQLSTATEs of PostgreSQL.
 const (
 	postgresNoColumn      = "42703"
-	postgresNoTable       = "42P01"
 	postgresUnsupported   = "0A000"
 	postgresMayNot        = "42501"
-	postgresDuplicate     = "23505"
 	postgresConstraint    = "23" // the class of all violations
 	postgresSerialization = "40001"
 	postgresDeadlock      = "40P01"

@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/rm"
@@ -243,7 +244,7 @@ func readUndoTable(ask func(question string) error) error {
 
 // withoutUndoTable adds what to do to an error that says that the table is gone, as after a migration that drops the tables it does not know.
 func (r *Resource) withoutUndoTable(err error) error {
-	if errors.Is(err, meta.ErrNoTable) || r.db.noTable(err) {
+	if errors.Is(err, meta.ErrNoTable) || sqlerr.NoTable(err) {
 		return fmt.Errorf("%w: %w; %s", ErrNoUndoTable, err, remedy)
 	}
 	return err

@@ -8,9 +8,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-sql-driver/mysql"
+	_ "github.com/go-sql-driver/mysql" // programs may rely on this package to register the driver
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -75,29 +76,14 @@ func Unanswered(err error) error {
 }
 
 // MySQLNumber is the number of an error of MySQL's; 0 for other errors.
-func MySQLNumber(err error) uint16 {
-	var e *mysql.MySQLError
-	if errors.As(err, &e) {
-		return e.Number
-	}
-	return 0
-}
+func MySQLNumber(err error) uint16 { return sqlerr.MySQLNumber(err) }
 
 // SQLState is the SQLSTATE of an error of any of the drivers that tell it by a
 // method; "" for other errors.
-func SQLState(err error) string {
-	var coded interface{ SQLState() string }
-	if errors.As(err, &coded) {
-		return coded.SQLState()
-	}
-	return ""
-}
+func SQLState(err error) string { return sqlerr.SQLState(err) }
 
 // ReadOnly tells an error of a server that takes no writes. It may be a replica, or was the primary when the connection was made.
-func ReadOnly(err error) bool {
-	n := MySQLNumber(err)
-	return n == 1290 || n == 1792 || n == 1836 || SQLState(err) == "25006"
-}
+func ReadOnly(err error) bool { return sqlerr.ReadOnly(err) }
 
 // Ranges of the numbers of MySQL's errors.
 const (

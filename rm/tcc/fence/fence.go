@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/action"
@@ -255,10 +256,8 @@ var errUnchanged = errors.New("nothing to change")
 
 // remedied says what to do if the table is missing.
 func remedied(err error) error {
-	for _, sign := range []string{"42S02", "42P01", "no such table"} { // of MySQL, PostgreSQL and SQLite, whatever the driver
-		if strings.Contains(err.Error(), sign) {
-			return fmt.Errorf("%w; create the table with `qiao fence-table`, fence.CreateTable or a script of script/client/tcc/db", err)
-		}
+	if sqlerr.NoTable(err) {
+		return fmt.Errorf("%w; create the table with `qiao fence-table`, fence.CreateTable or a script of script/client/tcc/db", err)
 	}
 	return err
 }
