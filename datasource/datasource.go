@@ -67,12 +67,12 @@ const (
 var (
 	// ErrNoUndoTable means that the database lacks the tables that AT needs; see CreateUndoTable.
 	ErrNoUndoTable = at.ErrNoUndoTable
-	// ErrInMemory means that an in-memory SQLite database cannot take part.
+	// ErrInMemory means that the SQLite database is in memory, and so cannot take part.
 	ErrInMemory = at.ErrInMemory
 	// ErrUnsupported means that AT cannot protect a statement, so it was not executed; the error says why and what to
 	// do instead.
 	ErrUnsupported = sqlparse.ErrUnsupported
-	// ErrNoPrimaryKey means that AT cannot name the rows of a table without one.
+	// ErrNoPrimaryKey means that a table has no primary key, which AT needs to identify its rows.
 	ErrNoPrimaryKey = meta.ErrNoPrimaryKey
 	// ErrMismatch means that a statement's context carries a global transaction that its local transaction is not
 	// part of.

@@ -12,8 +12,8 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// ErrRefused means that wrap it in the error of Send if the broker will never take the message, because it is too
-// large, for example. A message is then set aside at once.
+// ErrRefused means that the broker will never accept a message, for example because it is too large. If the error
+// of Send wraps it, the message is set aside at once.
 var ErrRefused = errors.New("the broker refuses the message")
 
 // RelayConfig says how messages are sent.

@@ -32,7 +32,7 @@ var (
 	ErrOutcomeUnknown = wrap.ErrOutcomeUnknown
 	// ErrNoUndoTable means that the database lacks the tables that AT needs.
 	ErrNoUndoTable = errors.New("the undo table cannot be read")
-	// ErrInMemory means that an in-memory database dies with its connection, and its undo records with it.
+	// ErrInMemory means that the database is in memory, so its undo records would die with its connection.
 	ErrInMemory = errors.New("an in-memory SQLite database cannot take part in global transactions: use a file")
 	// ErrDirty means that rows were changed outside global transactions, so a rollback must not overwrite them. The
 	// error is a *DirtyError.

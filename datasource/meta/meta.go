@@ -20,7 +20,7 @@ import (
 var (
 	// ErrNoTable means that the database has no such table.
 	ErrNoTable = errors.New("no such table")
-	// ErrNoPrimaryKey means that without a primary key AT cannot name the table's rows.
+	// ErrNoPrimaryKey means that a table has no primary key, which AT needs to identify its rows.
 	ErrNoPrimaryKey = errors.New("the table has no primary key")
 	// ErrNotATable means that the name is that of a view, a sequence, a virtual or a temporary table, or of one whose
 	// rows are in other tables: AT cannot restore them.
