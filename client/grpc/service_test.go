@@ -77,7 +77,9 @@ func serveUntil(t *testing.T, h *handlers, p carry.Policy, opts ...gogrpc.Server
 	go func() { served <- server.Serve(listener) }()
 	t.Cleanup(func() {
 		server.Stop()
-		require.NoError(t, <-served)
+		if err := <-served; !errors.Is(err, gogrpc.ErrServerStopped) { // a skipped test may stop it before it serves
+			require.NoError(t, err)
+		}
 	})
 	return listener.Addr().String(), server.Stop
 }

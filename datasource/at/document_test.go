@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 var rewrite = flag.Bool("rewrite", false, "write the table of statements into docs/at-reference.md")
@@ -55,6 +56,7 @@ var described = []struct{ text, how string }{
 
 // docs/at-reference.md shows what each database and AT make of the statements.
 func TestDocumentedStatements(t *testing.T) {
+	testenv.Integration(t)
 	var mu sync.Mutex
 	results := map[string][]string{}
 	several := func(c *mysql.Config) { c.MultiStatements = true }

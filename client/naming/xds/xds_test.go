@@ -82,6 +82,7 @@ func TestWhichEndpointsAreUsed(t *testing.T) {
 }
 
 func TestAControlPlaneThatHangs(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	p := startPlane(t)
 	p.set(cluster, &endpoint.LocalityLbEndpoints{LbEndpoints: []*endpoint.LbEndpoint{at(one, core.HealthStatus_HEALTHY)}})

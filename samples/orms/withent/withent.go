@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/samples/orms/withent/entgen"
 )
 
-// The package entgen is not kept in the tree. make test generates it, and so does
+// The package entgen is not kept in the tree. make lint and make integration generate it, and so does
 // go generate ./withent in samples/orms.
 //
 //go:generate go run entgo.io/ent/cmd/ent@v0.14.6 generate --feature sql/upsert,sql/lock,sql/execquery --target entgen ./schema

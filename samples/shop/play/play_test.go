@@ -104,6 +104,7 @@ func runAll(t *testing.T, programs play.Programs, mixes []mix) {
 
 // A Java service is called by Go, and calls Go, over everything and in every mode.
 func TestGoAndJavaInOneTransaction(t *testing.T) {
+	testenv.Integration(t)
 	testenv.NeedJava(t)
 	programs, err := allPrograms()
 	require.NoError(t, err)
@@ -123,6 +124,7 @@ const programsVariable = "QIAO_TEST_SHOP_PROGRAMS"
 // Dubbo in Java does not listen on loopback addresses: the test runs a second time
 // in a network of its own.
 func TestGoAndJavaOverDubbo(t *testing.T) {
+	testenv.Integration(t)
 	var programs play.Programs
 	if built := os.Getenv(programsVariable); built != "" {
 		require.NoError(t, json.Unmarshal([]byte(built), &programs))
@@ -150,6 +152,7 @@ func TestGoAndJavaOverDubbo(t *testing.T) {
 }
 
 func TestGoAlone(t *testing.T) {
+	testenv.Integration(t)
 	programs, err := goPrograms()
 	require.NoError(t, err)
 	runAll(t, programs, chosen([]mix{
