@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 // person runs commands as one user of a machine does.
@@ -68,6 +70,7 @@ func (p *person) fails(says, lines string, args ...string) {
 
 // All nodes of a cluster know the same people, whichever of them was told.
 func TestAccountsOfACluster(t *testing.T) {
+	testenv.Integration(t)
 	c := startCluster(t)
 	leads, others := c.leader()
 	follower, other, leader := c.all[others[0]].address, c.all[others[1]].address, c.all[leads].address

@@ -13,6 +13,7 @@ import (
 // The whole product once: coordinator, SDK, four services and their databases,
 // with every process killed on the way.
 func TestDemoEndsConsistent(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	for _, test := range []struct {
 		name string

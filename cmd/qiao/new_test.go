@@ -75,6 +75,7 @@ func TestWhatGoesWrong(t *testing.T) {
 // runs a transaction that commits and others that roll back. A framework has one file of its own and a mode
 // another: cmd/qiao/internal/starter checks that they fit in every combination.
 func TestEveryStarterWorks(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	testenv.UsesTree()
 	root := t.TempDir()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/backup"
@@ -24,6 +25,7 @@ import (
 // A server is backed up while it runs, and lost. The restored one gives no id again, and an operator
 // ends what was open.
 func TestAServerIsRestored(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	dir := t.TempDir()
 	old, file, restored := filepath.Join(dir, "old"), filepath.Join(dir, "backup"), filepath.Join(dir, "new")

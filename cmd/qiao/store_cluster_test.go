@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
@@ -94,6 +95,7 @@ func (l leftOpen) finish(t *testing.T, p *serverProcess) {
 // What one server began, a cluster finishes, and what the cluster began, a server
 // again: though the copy is made on a node that lacks the latest.
 func TestServerBecomesAClusterAndBack(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := newCluster(t)
 	old := t.TempDir()
@@ -124,6 +126,7 @@ func TestServerBecomesAClusterAndBack(t *testing.T) {
 // On half a copy the servers of a cluster decide nothing; the same command makes it
 // whole.
 func TestClusterRefusesAnUnfinishedCopy(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	const n = 500
 	c := newCluster(t)

@@ -73,6 +73,7 @@ func run(t *testing.T, environment []string, command ...string) {
 }
 
 func TestPages(t *testing.T) {
+	testenv.Integration(t)
 	tools(t)
 	require.NoError(t, os.WriteFile(filepath.Join("dev", "operator.d.ts"), []byte(declarations()), 0o644))
 	t.Run("types", func(t *testing.T) { run(t, nil, "node", "dev/node_modules/typescript/bin/tsc", "-p", "dev") })

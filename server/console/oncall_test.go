@@ -35,6 +35,7 @@ var every = flag.Bool("every", false, "end what hangs in the console on every da
 // On call with the console alone: dev/oncall.js finds and ends what this test leaves hanging on a
 // real server, and the books are right afterwards.
 func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
+	testenv.Integration(t)
 	tools(t)
 	chromium := browser(t)
 	for _, database := range []struct {

@@ -151,6 +151,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 // Prometheus takes the alert rules and the dashboard's queries, and the alerts fire when they
 // should.
 func TestPrometheusTakesTheRules(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	promtool, err := exec.LookPath("promtool")
 	if err != nil {

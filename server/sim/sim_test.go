@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -11,10 +12,11 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
 var (
-	seeds = flag.Uint64("seeds", 1200, "how many seeds TestSeeds runs")
+	seeds = flag.Uint64("seeds", 0, "how many seeds TestSeeds runs (default 200, or 1200 in the integration tier)")
 	first = flag.Uint64("first", 1, "the first seed that TestSeeds runs")
 	seed  = flag.Uint64("seed", 0, "run only this seed; with -v print all that happens")
 )
@@ -31,7 +33,7 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	var total Report
-	for s := *first; s < *first+*seeds; s++ {
+	for s := *first; s < *first+seedCount(); s++ {
 		r := Run(s, Options{})
 		if len(r.Violations) > 0 {
 			t.Errorf("seed %d: %s\n%s\nreplay: go test ./server/sim -run TestSeeds -seed %d -v", s, r, list(r.Violations), s)
@@ -50,7 +52,7 @@ func TestSeeds(t *testing.T) {
 			total.Faults[kind] += n
 		}
 	}
-	t.Logf("%d seeds: %s; %d begins were not waited for, %d lost", *seeds, total, total.Presumed, total.Lost)
+	t.Logf("%d seeds: %s; %d begins were not waited for, %d lost", seedCount(), total, total.Presumed, total.Lost)
 	require.NotZero(t, total.Committed)
 	require.NotZero(t, total.RolledBack)
 	require.NotZero(t, total.Parked)
@@ -79,7 +81,7 @@ func list(violations []string) string {
 
 // The lead passes between nodes whose clocks are up to a minute apart, and stay so.
 func TestLeadersWithClocksApart(t *testing.T) {
-	for s := uint64(1); s <= *seeds/10; s++ {
+	for s := uint64(1); s <= seedCount()/10; s++ {
 		r := Run(s, Options{ClocksApart: time.Minute})
 		require.Empty(t, r.Violations, "seed %d: %s\n%s", s, r, list(r.Violations))
 	}
@@ -88,7 +90,7 @@ func TestLeadersWithClocksApart(t *testing.T) {
 // A leader that was suspended, and goes on when another one leads, tells nothing that is over, and decides nothing again.
 func TestSuspendedLeaders(t *testing.T) {
 	suspended := 0
-	for s := uint64(1); s <= *seeds/20; s++ {
+	for s := uint64(1); s <= seedCount()/20; s++ {
 		r := Run(s, Options{Suspended: 0.05})
 		require.Empty(t, r.Violations, "seed %d: %s\n%s", s, r, list(r.Violations))
 		requireOrder(t, s, r.history)
@@ -102,4 +104,12 @@ func TestOneSeedOneRun(t *testing.T) {
 	for s := uint64(1); s <= 5; s++ {
 		require.Equal(t, Run(s, Options{}), Run(s, Options{}), "seed %d", s)
 	}
+}
+
+// seedCount reads the tier while a test runs: go test's cache does not see variables that are read earlier.
+func seedCount() uint64 {
+	if testenv.Integrating() {
+		return cmp.Or(*seeds, 1200)
+	}
+	return cmp.Or(*seeds, 200)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
@@ -362,6 +363,7 @@ func ExampleStore() {
 
 // Each bulk is compared with all others, so a transaction of many long branches has few of them.
 func TestManyBulks(t *testing.T) {
+	testenv.Integration(t)
 	s := New()
 	steps := lifecycle(7, 1)
 	require.NoError(t, s.Apply(t.Context(), steps[0]))

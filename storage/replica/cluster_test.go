@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/links"
 	"github.com/qiao-tx/qiao/storage/replica"
@@ -200,6 +201,7 @@ func (s slowly) Write(b []byte) (int, error) {
 
 // An entry may take longer than nodes wait for their leader. Each time they would elect another one, which has not got it.
 func TestALargeStepOnASlowNetwork(t *testing.T) {
+	testenv.Integration(t)
 	t.Parallel()
 	c := cluster{newNode(t, "a"), newNode(t, "b"), newNode(t, "c")}
 	for _, n := range c {

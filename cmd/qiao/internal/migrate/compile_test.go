@@ -18,6 +18,7 @@ import (
 // What is written compiles with the SDK as it is now. The program is compiled as if it were in this
 // directory, so that it needs no module of its own.
 func TestWhatIsWrittenCompiles(t *testing.T) {
+	testenv.Integration(t)
 	here, err := os.Getwd()
 	require.NoError(t, err)
 	overlay := struct{ Replace map[string]string }{map[string]string{}}
