@@ -18,12 +18,15 @@ func Writes(d schema.Dialect, sql string) bool {
 		return anyWriteWord.MatchString(sql)
 	}
 	for _, verb := range verbs {
-		switch word, rest, _ := strings.Cut(verb, " "); {
+		word, rest, _ := strings.Cut(verb, " ")
+		runsAnother := word == "DO" || word == "ANALYZE" || strings.HasPrefix(verb, "SET STATEMENT ") ||
+			word == "EXPLAIN" && strings.Contains(strings.ToUpper(sql), "ANALYZE")
+		switch {
 		case slices.Contains(writeWords, word), word == "LOAD", word == "COPY":
 			return true
 		case word == "CREATE" && !strings.Contains(rest, "TABLE"):
 			return false // the following statements may be the body of a trigger or routine
-		case word == "DO" && anyWriteWord.MatchString(sql):
+		case runsAnother && anyWriteWord.MatchString(sql):
 			return true
 		case word == "WITH":
 			if writes, _ := Body(d, sql); writes {
