@@ -4,15 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxTryContext is how long the context of a successful try stays open if nothing else ends it: the caller's context may
-// never end, and phase two may go to another process.
-const maxTryContext = time.Hour
+// maxRetention is how long a finished try is remembered, and its context stays open, if nothing ends that sooner: the
+// caller's context may never end, and phase two may go to another process.
+const maxRetention = time.Hour
 
 var errTryPanicked = errors.New("it panicked")
 
@@ -24,6 +25,8 @@ type tries struct {
 	running map[string]map[*attempt]struct{}
 	// open ends the contexts of successful tries.
 	open map[branchKey]context.CancelFunc
+	// failed has the failed tries, until their cancel.
+	failed map[branchKey]*attempt
 }
 
 type branchKey struct {
@@ -38,10 +41,17 @@ type attempt struct {
 	only bool
 	err  error
 	done chan struct{}
+	// overtaken: a confirm of the transaction arrived while the try ran. tries.mu guards it, and expiry.
+	overtaken bool
+	expiry    *time.Timer
 }
 
 func newTries() *tries {
-	return &tries{running: make(map[string]map[*attempt]struct{}), open: make(map[branchKey]context.CancelFunc)}
+	return &tries{
+		running: make(map[string]map[*attempt]struct{}),
+		open:    make(map[branchKey]context.CancelFunc),
+		failed:  make(map[branchKey]*attempt),
+	}
 }
 
 // run calls enlist, which returns a context with the branch, and then try. The context of a successful try stays open
@@ -85,6 +95,10 @@ func (t *tries) finish(a *attempt) {
 	if delete(t.running[x], a); len(t.running[x]) == 0 {
 		delete(t.running, x)
 	}
+	if a.only && a.err != nil {
+		t.failed[a.branch] = a
+		a.expiry = time.AfterFunc(maxRetention, func() { t.release(a.branch) })
+	}
 	close(a.done)
 }
 
@@ -96,18 +110,22 @@ func (t *tries) keepOpen(ctx context.Context, b branchKey, cancel context.Cancel
 	} else {
 		t.open[b] = cancel
 	}
-	limit := time.AfterFunc(maxTryContext, cancel)
+	limit := time.AfterFunc(maxRetention, cancel)
 	context.AfterFunc(ctx, func() {
 		limit.Stop()
 		t.release(b)
 	})
 }
 
-// release ends the context of the branch's successful try.
+// release forgets the branch's try, and ends its context.
 func (t *tries) release(b branchKey) {
 	t.mu.Lock()
 	cancel := t.open[b]
 	delete(t.open, b)
+	if a := t.failed[b]; a != nil {
+		a.expiry.Stop()
+		delete(t.failed, b)
+	}
 	t.mu.Unlock()
 	if cancel != nil {
 		cancel()
@@ -119,6 +137,7 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 	t.mu.Lock()
 	var attempts []*attempt
 	for a := range t.running[b.XID] {
+		a.overtaken = true
 		attempts = append(attempts, a)
 	}
 	t.mu.Unlock()
@@ -128,10 +147,18 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 		case <-ctx.Done():
 			return fmt.Errorf("a try of the transaction is still running: %w", context.Cause(ctx))
 		}
-		if a.branch.id == b.ID && a.only && a.err != nil {
-			return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
-				"(a service must wait for its tries before it answers): %w", a.err))
-		}
+	}
+	t.mu.Lock()
+	a := t.failed[branchKey{b.XID, b.ID}]
+	t.mu.Unlock()
+	switch {
+	case a == nil:
+	case a.overtaken:
+		return Unretryable(fmt.Errorf("the transaction was committed while its try was running, and the try then failed "+
+			"(a service must wait for its tries before it answers): %w", a.err))
+	default: // the program may have seen the error, and have chosen to commit
+		slog.ErrorContext(ctx, "a TCC branch is confirmed although its try failed; return the error of Try, and use the fence",
+			"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", a.err)
 	}
 	return nil
 }

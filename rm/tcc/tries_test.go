@@ -47,6 +47,8 @@ func TestAConfirmWaitsForItsTry(t *testing.T) {
 			status, err := reg.resource.Commit(t.Context(), reg.branch(0))
 			assert.ErrorIs(t, err, result)
 			assert.Equal(t, want, status)
+			status, _ = reg.resource.Commit(t.Context(), reg.branch(0))
+			assert.Equal(t, want, status, "also when the request is repeated")
 			assert.Equal(t, result == nil, confirmed)
 			assert.Equal(t, 2*time.Second, time.Since(start))
 		})
