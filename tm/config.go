@@ -20,6 +20,9 @@ type Config struct {
 	// DegradeCheck, when not nil, lets Run go on without global transactions while
 	// no coordinator answers. Read its comment first.
 	DegradeCheck *DegradeCheck
+	// RollbackOnFailedCall rolls a transaction back if a unary call that was still running at its commit fails. By default
+	// that is only logged, since the call may be a read, or one of several attempts.
+	RollbackOnFailedCall bool
 	// NestedIgnoresRules makes every error of a Nested part roll the enclosing transaction back, whatever the part's
 	// RollbackFor and NoRollbackFor say.
 	NestedIgnoresRules bool

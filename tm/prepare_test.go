@@ -32,7 +32,10 @@ func TestCommitAwaitsWork(t *testing.T) {
 		errs   []error
 		logged string
 	}{
-		"a write": {takes: time.Second, work: func(ctx context.Context, t *testing.T) { finish(startWrite(ctx, t), nil) }},
+		"a write": {
+			takes: time.Second + inflight.QuietPeriod, logged: "wait for its goroutines",
+			work: func(ctx context.Context, t *testing.T) { finish(startWrite(ctx, t), nil) },
+		},
 		"a write that fails beside one that hangs": {
 			takes: time.Second, errs: []error{tm.ErrRollbackOnly, errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
@@ -47,24 +50,26 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"a failure that the function has seen": {
 			work: func(ctx context.Context, t *testing.T) { startWrite(ctx, t).Done(errBusiness) },
 		},
-		"a write that begins during the wait": {
-			takes: 2 * time.Second, errs: []error{errBusiness},
+		"the goroutine's next write": {
+			takes: 2*time.Second + time.Millisecond, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
 				first := startWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
-					finish(startWrite(ctx, t), errBusiness)
 					first.Done(nil)
+					<-time.After(time.Millisecond)
+					finish(startWrite(ctx, t), errBusiness)
 				})
 			},
 		},
 		"a write that a hook ends": {
+			takes: inflight.QuietPeriod,
 			work: func(ctx context.Context, t *testing.T) {
 				op := startWrite(ctx, t)
 				tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { op.Done(nil) }})
 			},
 		},
 		"a write that adds a hook": {
-			takes: time.Second, errs: []error{errBusiness},
+			takes: time.Second + inflight.QuietPeriod, errs: []error{errBusiness},
 			work: func(ctx context.Context, t *testing.T) {
 				op := startWrite(ctx, t)
 				time.AfterFunc(time.Second, func() {
@@ -169,4 +174,15 @@ func TestNestedIgnoresRules(t *testing.T) {
 			assert.Equal(t, 1, strings.Count(log.String(), "NestedIgnoresRules"))
 		}
 	}
+}
+
+func TestRollbackOnFailedCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := tm.NewManager(newRecorder(), tm.Config{RollbackOnFailedCall: true})
+		require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			call := inflight.StartCall(xid.FromContext(ctx), "POST /credit")
+			time.AfterFunc(time.Second, func() { call.Done(errBusiness) })
+			return nil
+		}), errBusiness)
+	})
 }

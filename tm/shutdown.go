@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -29,16 +30,20 @@ func (m *Manager) Shutdown(ctx context.Context, cause error) error {
 	m.shutdown.CompareAndSwap(nil, &cause)
 	idle, cancel := context.WithTimeout(ctx, idleTxWait)
 	defer cancel()
+	var interrupted atomic.Bool
 	for open := m.open.list(); len(open) > 0; open = m.open.list() { // a Run may begin others inside it
 		var waits sync.WaitGroup
-		interrupted := make([]bool, len(open))
-		for i, t := range open {
-			waits.Go(func() { interrupted[i] = !t.shutdown(ctx, idle, cause) })
+		for _, t := range open {
+			waits.Go(func() {
+				if !t.shutdown(ctx, idle, cause) {
+					interrupted.Store(true)
+				}
+			})
 		}
 		waits.Wait()
-		if slices.Contains(interrupted, true) {
-			return fmt.Errorf("global transactions were still running; those without a commit request are rolled back: %w", whyEnded(ctx))
-		}
+	}
+	if interrupted.Load() {
+		return fmt.Errorf("global transactions were still running; those without a commit request are rolled back: %w", whyEnded(ctx))
 	}
 	return nil
 }

@@ -81,3 +81,11 @@ func TestShutdownRollsBackAnAbandonedTx(t *testing.T) {
 		assert.Equal(t, []string{"begin 1 ", "begin 2 ", "commit 2", "rollback 1"}, r.calls)
 	})
 }
+
+func TestShutdownRefusesABeginThatItOvertakes(t *testing.T) {
+	r := newRecorder()
+	m := tm.New(r)
+	overtake := tm.Hook{BeforeBegin: func(ctx context.Context, _ tm.Info) { assert.NoError(t, m.Shutdown(ctx, errStopping)) }}
+	require.ErrorIs(t, m.Run(t.Context(), tm.Options{Hooks: []tm.Hook{overtake}}, noWork), errStopping)
+	assert.Equal(t, []string{"begin 1 ", "rollback 1"}, r.calls)
+}

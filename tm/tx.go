@@ -57,6 +57,7 @@ type Manager struct {
 	degrade     *degrade
 	timeout     atomic.Int64 // of transactions that name none, a time.Duration
 	unused      sync.Once    // the log tells of a transaction in which nothing took part
+	waited      sync.Once    // warns of a commit that had to wait for a goroutine
 	nestedRules sync.Once    // warns of a Nested part whose rules spared an error
 	open        *txSet
 	shutdown    atomic.Pointer[error] // the cause that Shutdown was given
@@ -190,6 +191,13 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	t.xid, t.work, t.ended = x, inflight.Open(x), make(chan struct{})
 	t.running.Store(true)
 	m.open.add(t)
+	if err := m.refusal(ctx); err != nil { // Shutdown began meanwhile, and may not have seen the transaction
+		defer t.end()
+		grace, cancel := context.WithTimeout(ctx, abortWait)
+		defer cancel()
+		_, _ = m.coordinator.Rollback(grace, x) // it is empty, so nothing is lost if it times out instead
+		return err
+	}
 	m.notify(t.hooks, "after begin", func(h Hook) func() { return bind(ctx, h.AfterBegin, t.info()) })
 	return nil
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 )
 
 // ErrSealed means that a write came too late. Callers wrap it in rm.ErrNotActive.
@@ -23,6 +24,8 @@ type Group struct {
 	waiting  bool          // Seal has begun
 	changed  chan struct{} // closed to wake Seal
 	failures Failures
+	// quietAt is when the goroutines of the awaited operations count as finished.
+	quietAt time.Time
 }
 
 // Failures holds the first error of the awaited writes, and that of the awaited calls.
@@ -99,6 +102,9 @@ func (op *Op) Done(err error) {
 	}
 	if err != nil && op.awaited && *first == nil {
 		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
+	}
+	if err == nil && op.awaited && (op.write || g.quietAt.IsZero()) { // calls may be polls that last as long as the transaction
+		g.quietAt = time.Now().Add(QuietPeriod)
 	}
 	if g.changed != nil {
 		close(g.changed)

@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// QuietPeriod is how long Seal goes on waiting after an awaited operation. Its goroutine probably has more to do, and
+// sealing at once would cut exactly between a debit and its credit. A commit that awaits nothing does not wait.
+const QuietPeriod = 200 * time.Millisecond
+
 // Watch makes Seal report the failures of the operations that run now. Earlier failures are not reported: the
 // application could see them before it asked for the commit.
 func (g *Group) Watch() {
@@ -28,11 +32,16 @@ func (g *Group) Seal(ctx context.Context, deadline time.Time) (Failures, error) 
 	defer func() { g.sealed = true }()
 	g.watch()
 	g.waiting = true
-	for len(g.ops) > 0 && g.failures.Write == nil {
-		if ctx.Err() != nil || time.Until(deadline) <= 0 {
+	for g.failures.Write == nil {
+		wait := time.Until(deadline)
+		if len(g.ops) == 0 {
+			wait = min(wait, time.Until(g.quietAt))
+		}
+		if ctx.Err() != nil || wait <= 0 {
 			for op := range g.ops {
 				return g.failures, fmt.Errorf("%s was still running at the commit, and did not end in time", op.what)
 			}
+			break
 		}
 		if g.changed == nil {
 			g.changed = make(chan struct{})
@@ -42,11 +51,18 @@ func (g *Group) Seal(ctx context.Context, deadline time.Time) (Failures, error) 
 		select {
 		case <-changed:
 		case <-ctx.Done():
-		case <-time.After(time.Until(deadline)):
+		case <-time.After(wait):
 		}
 		g.mu.Lock()
 	}
 	return g.failures, nil
+}
+
+// Waited reports whether an operation succeeded only after Watch or Seal was called.
+func (g *Group) Waited() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.quietAt.IsZero()
 }
 
 // Unseal accepts writes again.
