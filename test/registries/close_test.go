@@ -1,4 +1,6 @@
-package naming_test
+// Package registries_test has the tests that import every registry. In client/naming they would make the go mod tidy of
+// each user of the SDK resolve etcd's dependencies, which fails beside those of seata-go or Sentinel.
+package registries_test
 
 import (
 	"context"
