@@ -26,7 +26,10 @@ const (
 	importPrefix    = `"github.com/qiao-tx/qiao/`
 )
 
-var relocate = strings.NewReplacer(importPrefix+internal, importPrefix+releaseInternal, "../"+internal, "../"+releaseInternal)
+var relocate = strings.NewReplacer(
+	importPrefix+internal, importPrefix+releaseInternal,
+	"../"+internal, "../"+releaseInternal,
+)
 
 //go:embed testdata/qiao.go
 var forwarder string

@@ -20,7 +20,10 @@ differences:
 left-out:
   - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
   - {package: samples/shop/play, tests: [TestGoAndJava*], reason: needs Java}
-  - {package: client/rocketmq, tests: [TestBesideJavaSeata, TestMessagesOnARealBroker], reason: needs Java}
+  - {package: client/rocketmq, tests: [TestBesideJavaSeata], reason: needs Java}
+  - package: client/rocketmq
+    tests: [TestMessagesOnARealBroker]
+    reason: waits for a wrong result (the broker is told to drop a committed transaction's message)
   - {package: client/pixiu, reason: Pixiu takes many minutes to compile}
 
 black-box:

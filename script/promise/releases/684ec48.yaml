@@ -108,6 +108,9 @@ reworded:
     a saga that was interrupted does not know of it, and will: after an interruption the saga runs it again and does
 
 left-out:
+  - package: client
+    tests: [TestANodeOffTheListIsNotConnectedAgain]
+    reason: races with a correction (a client reconnects to unlisted nodes while no listed one answers)
   - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
   - {package: samples/shop/play, tests: [TestGoAndJava*], reason: needs Java}
 
