@@ -165,7 +165,7 @@ func (c *Cache) claim(n name, age time.Duration) (e *entry, mine bool) {
 	return e, true
 }
 
-// olderThan tells whether the entry was read too long ago.
+// olderThan reports whether the entry was read too long ago.
 func (e *entry) olderThan(age time.Duration) bool {
 	select {
 	case <-e.done:

@@ -26,7 +26,7 @@ func (w *walker) insert() (err error) {
 	if w.wrapped {
 		return w.insertWrapped(found)
 	}
-	if tells := w.answers || w.st.Conflict == Skip || w.queryNext(w.at) && !w.word(w.at, "VALUES"); tells && w.st.Conflict != Replace && !w.updates(found[sectionReturning]) {
+	if tells := w.supportsReturning || w.st.Conflict == Skip || w.queryNext(w.at) && !w.word(w.at, "VALUES"); tells && w.st.Conflict != Replace && !w.updates(found[sectionReturning]) {
 		w.st.Conflict = 0 // it answers with the new rows, however many it skips
 		return w.returned(found, true)
 	}
@@ -38,10 +38,10 @@ func (w *walker) insert() (err error) {
 		if err := w.values(); err != nil {
 			return err
 		}
-		if !w.answers {
+		if !w.supportsReturning {
 			w.expressions(w.st)
 		}
-	case w.queryNext(w.at) && !w.answers && w.verb == 0:
+	case w.queryNext(w.at) && !w.supportsReturning && w.verb == 0:
 		if err := w.selected(found); err != nil {
 			return err
 		}
@@ -56,7 +56,7 @@ func (w *walker) insert() (err error) {
 	if w.at < len(w.tokens) && !w.word(w.at, "RETURNING") {
 		return w.unexpected("the end of the statement")
 	}
-	if err := w.returned(found, w.answers); err != nil {
+	if err := w.returned(found, w.supportsReturning); err != nil {
 		return err
 	}
 	return CheckRows(w.st)
@@ -297,7 +297,7 @@ func (w *walker) delete() error {
 		return err
 	}
 	found, head := w.sections(w.at)
-	if w.at != head && !(w.answers && w.word(w.at, "USING")) {
+	if w.at != head && !(w.supportsReturning && w.word(w.at, "USING")) {
 		return w.unexpected("WHERE")
 	}
 	others := span{head, head}
@@ -325,7 +325,7 @@ func (w *walker) chosen(found [sectionCount]span, others span) error {
 			return err
 		}
 	}
-	if w.answers && w.st.Kind == Delete { // the answer shows whether it chose others
+	if w.supportsReturning && w.st.Kind == Delete { // the answer shows whether it chose others
 		w.st.Where = w.expr(found[sectionWhere])
 	} else {
 		w.rows(w.st, found, again)
@@ -333,7 +333,7 @@ func (w *walker) chosen(found [sectionCount]span, others span) error {
 	if w.st.Kind == SelectForUpdate {
 		return nil
 	}
-	return w.returned(found, w.answers)
+	return w.returned(found, w.supportsReturning)
 }
 
 // join notes the WITH clause and the further tables for a query of the statement's rows.
@@ -382,7 +382,7 @@ func (w *walker) returned(found [sectionCount]span, add bool) error {
 	return nil
 }
 
-// writesInside tells whether a statement that writes begins somewhere within
+// writesInside reports whether a statement that writes begins somewhere within
 // parentheses, which only WITH allows.
 func (w *walker) writesInside() bool {
 	for i, t := range w.tokens {

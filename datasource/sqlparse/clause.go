@@ -87,7 +87,7 @@ func (s *source) exprWith(p span, added map[int]string) Expr {
 		}
 		b.WriteString(s.sql[done:t.start])
 		done = t.end
-		if !s.numbers {
+		if !s.numberedPlaceholders {
 			b.WriteByte('?')
 			e.Params = append(e.Params, t.param)
 			continue
@@ -258,7 +258,7 @@ func (s *source) returning(st *Statement, found [sectionCount]span) {
 		return
 	}
 	st.Returns = true
-	if st.Kind == Insert || s.answers {
+	if st.Kind == Insert || s.supportsReturning {
 		st.Head = s.textOf(0, len(s.tokens)) + ", "
 	}
 }

@@ -22,12 +22,12 @@ type dialect struct {
 	// repeatable tells that a WHERE means the same rows when it runs again, or refuses it.
 	repeatable func(w *walker, where span) (bool, error)
 
-	// answers: an INSERT, UPDATE or DELETE tells the rows that it changed, by RETURNING.
-	answers bool
-	// folds: names without quotes are in lower case.
-	folds bool
-	// numbers: placeholders are $1, $2 ….
-	numbers bool
+	// supportsReturning: an INSERT, UPDATE or DELETE tells the rows that it changed, by RETURNING.
+	supportsReturning bool
+	// foldsCase: names without quotes are in lower case.
+	foldsCase bool
+	// numberedPlaceholders: placeholders are $1, $2 ….
+	numberedPlaceholders bool
 	// snapshots: subqueries of a locking SELECT read the transaction's snapshot, unless they
 	// lock rows too.
 	snapshots bool

@@ -10,7 +10,7 @@ import (
 // datasource/at sees to that. The rows that an INSERT, UPDATE or DELETE changed are told
 // by the server itself: nothing about them is guessed here.
 var postgres = dialect{
-	Dialect: schema.PostgreSQL, answers: true, folds: true, numbers: true,
+	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true,
 	begins: map[byte]func(*scanner) error{
 		'\'': quoting(tokenString, '\''), '"': quoting(tokenQuoted, '"'), '$': postgresDollar,
 		'B': postgresString, 'b': postgresString, 'E': postgresString, 'e': postgresString, 'N': postgresString,

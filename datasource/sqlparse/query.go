@@ -66,7 +66,7 @@ func (w *walker) query() error {
 	return w.selectForUpdate(found)
 }
 
-// locksAt tells whether a clause that locks rows for writing begins at token i.
+// locksAt reports whether a clause that locks rows for writing begins at token i.
 func (w *walker) locksAt(i int) bool {
 	return w.word(i, "FOR", "UPDATE") || w.word(i, "FOR", "NO", "KEY", "UPDATE")
 }
@@ -109,12 +109,12 @@ func (w *walker) selectForUpdate(found [sectionCount]span) error {
 	} else {
 		w.st.Joined = &Joined{Tables: tables}
 	}
-	if w.answers || !single { // the statement tells the rows that it locked
+	if w.supportsReturning || !single { // the statement tells the rows that it locked
 		w.widen(w.st, found)
 	} else if err := w.chosen(found, span{}); err != nil {
 		return err
 	}
-	if !w.answers && w.st.Head != "" && w.groups(found, from) {
+	if !w.supportsReturning && w.st.Head != "" && w.groups(found, from) {
 		return Refuse(ReasonGroups, RemedyLockFirst)
 	}
 	return nil
@@ -176,7 +176,7 @@ func (w *walker) leaveOut(lock span) error {
 	return nil
 }
 
-// groups tells whether a SELECT folds rows together before its FROM, or by clauses.
+// groups reports whether a SELECT folds rows together before its FROM, or by clauses.
 func (w *walker) groups(found [sectionCount]span, from int) bool {
 	grouped := !found[sectionGroup].empty()
 	for i := range from {

@@ -275,12 +275,12 @@ func (s *source) textOf(from, to int) string {
 	return s.sql[s.tokens[from].start:s.tokens[to-1].end]
 }
 
-// punct tells whether token i is the punctuation c.
+// punct reports whether token i is the punctuation c.
 func (s *source) punct(i int, c byte) bool {
 	return i >= 0 && i < len(s.tokens) && s.tokens[i].kind == tokenPunct && s.sql[s.tokens[i].start] == c
 }
 
-// word tells whether the tokens from i on are these keywords; an empty one stands for any.
+// word reports whether the tokens from i on are these keywords; an empty one stands for any.
 func (s *source) word(i int, keywords ...string) bool {
 	if i < 0 || i+len(keywords) > len(s.tokens) {
 		return false
@@ -301,7 +301,7 @@ func (s *source) name(i int) (string, bool) {
 	text := s.text(i)
 	switch s.tokens[i].kind {
 	case tokenWord:
-		if s.folds {
+		if s.foldsCase {
 			text = fold(text)
 		}
 		return text, true

@@ -82,7 +82,7 @@ func (w *walker) table() (err error) {
 	if _, width := w.sectionAt(w.at); width > 0 {
 		return w.unexpected("a table")
 	}
-	if w.answers && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') {
+	if w.supportsReturning && w.word(w.at, "ONLY") && !w.punct(w.at+1, '.') {
 		w.at++ // tables with children are refused, so it says nothing
 	}
 	if w.st.Table, err = w.identifier("a table"); err != nil {

@@ -265,7 +265,7 @@ func (w *walker) mergeVerb(i int) bool {
 // wrapRefused wraps a statement that was refused, where the dialect allows it. A refusal of the
 // wrapped statement says more than the first.
 func wrapRefused(rules *dialect, sql string, refusal error) (*Statement, error) {
-	if !rules.answers || !errors.Is(refusal, ErrUnsupported) {
+	if !rules.supportsReturning || !errors.Is(refusal, ErrUnsupported) {
 		return nil, refusal
 	}
 	st, err := wrap(rules, sql)

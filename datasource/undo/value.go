@@ -239,7 +239,7 @@ func (c Codec) dateZone(t time.Time) *time.Location {
 // beforeGregory tells of dates that java.sql's classes take for Julian ones.
 func beforeGregory(t time.Time) bool { return t.Year() < 1583 }
 
-// isNumber tells whether s is one JSON number.
+// isNumber reports whether s is one JSON number.
 func isNumber(s string) bool {
 	return s != "" && (s[0] == '-' || s[0] >= '0' && s[0] <= '9') && json.Valid([]byte(s))
 }

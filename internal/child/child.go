@@ -50,7 +50,7 @@ type Process struct {
 // PID is the process's id, once it was started.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Ended tells whether the process has ended, or was never started.
+// Ended reports whether the process has ended, or was never started.
 func (p *Process) Ended() bool {
 	if p.exited == nil {
 		return true

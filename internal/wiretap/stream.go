@@ -75,7 +75,7 @@ func (s *Stream) Feed(b []byte, emit func(Piece)) {
 	s.buf = append(s.buf[:0], rest...)
 }
 
-// beginsFrame tells whether b may be the start of a frame.
+// beginsFrame reports whether b may be the start of a frame.
 func beginsFrame(b []byte) bool {
 	return len(b) >= frame.HeaderLen && b[0] == 0xda && b[1] == 0xda
 }

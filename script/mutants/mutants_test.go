@@ -54,7 +54,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 // A change that no suite sees is reported.
 func TestSurvivorsAreReported(t *testing.T) {
 	testenv.Integration(t)
-	m := changeOf("mode.go", "// nothingToDo tells whether a branch needs no order: its local part failed, or\n", "// nothingToDo:\n")
+	m := changeOf("mode.go", "// nothingToDo tells whether a branch needs no request: its local part failed, or\n", "// nothingToDo:\n")
 	v, err := newBench(t).try(t.Context(), 0, &m)
 	require.NoError(t, err)
 	require.False(t, v.caught)

@@ -66,7 +66,7 @@ func run(ctx context.Context, args []string) error {
 	return errors.New(usage)
 }
 
-// valid tells whether Go, Debian and RPM all take the version.
+// valid reports whether Go, Debian and RPM all take the version.
 func valid(version string) bool {
 	return semver.IsValid(version) && semver.Canonical(version) == version
 }

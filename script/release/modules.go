@@ -44,7 +44,7 @@ func findModules(ctx context.Context, root string) ([]module, error) {
 	return modules, nil
 }
 
-// public tells whether users fetch the module. What is below internal, samples and script is
+// public reports whether users fetch the module. What is below internal, samples and script is
 // used in the tree only, where replace lines find it.
 func (m module) public() bool {
 	first, _, _ := strings.Cut(m.dir, "/")

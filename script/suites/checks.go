@@ -64,7 +64,7 @@ func unformatted(ctx context.Context) (string, error) {
 // ofNeighbours are the modules whose libraries take minutes to compile: make neighbours checks and tests them.
 var ofNeighbours = []string{"client/pixiu", "test/jaeger"}
 
-// isOfNeighbours tells whether a directory is in one of them.
+// isOfNeighbours reports whether a directory is in one of them.
 func isOfNeighbours(dir string) bool {
 	return slices.ContainsFunc(ofNeighbours, func(m string) bool { return strings.HasPrefix(dir+"/", m+"/") })
 }

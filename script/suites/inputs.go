@@ -18,7 +18,7 @@ import (
 // go test remembers the results of packages of which nothing has changed that it knows of.
 // What it cannot know is told to the tests by variables, which it does see.
 
-// treeHash tells whether a file of the tree has changed that a program may be made of.
+// treeHash reports whether a file of the tree has changed that a program may be made of.
 func treeHash() (string, error) {
 	all := sha256.New()
 	err := filepath.WalkDir(".", func(path string, entry fs.DirEntry, err error) error {
@@ -37,7 +37,7 @@ func treeHash() (string, error) {
 	return short(all.Sum(nil)), err
 }
 
-// serverHash tells whether a source of the program has changed that is not the demo's.
+// serverHash reports whether a source of the program has changed that is not the demo's.
 func serverHash(ctx context.Context) (string, error) {
 	const sources = `{{if and .Module .Module.Main}}{{$package := .ImportPath}}{{range .GoFiles}}{{$package}}/{{.}}
 {{end}}{{range .EmbedFiles}}{{$package}}/{{.}}

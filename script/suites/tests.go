@@ -219,7 +219,7 @@ func list(ctx context.Context, args ...string) (packages []string, err error) {
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), err
 }
 
-// sequential tells whether a package and its tests start no goroutine, so that the race
+// sequential reports whether a package and its tests start no goroutine, so that the race
 // detector has nothing to find there and only makes them several times slower. What is not
 // here starts none if its package is pure.
 var sequential = map[string]bool{

@@ -97,12 +97,12 @@ func Settings(c *Config) []Setting {
 		{"drain-timeout", "how long a stopping server waits for requests under way", period(&c.DrainTimeout), nil},
 		{"batch-responses", "answer merged requests with a BatchResult, for clients from 1.5.0 and before 2.3.0", yesNo(&c.BatchResponses), seata("transport.enableTcServerBatchSendResponse")},
 	}, c.registrySettings(), c.Nacos.settings(), c.Consul.settings(), []Setting{
-		{"answer-timeout", "how long a resource manager may take to answer a phase-two order", period(&c.AnswerTimeout), seata("transport.rpcTcRequestTimeout")},
+		{"answer-timeout", "how long a resource manager may take to answer a phase-two request", period(&c.AnswerTimeout), seata("transport.rpcTcRequestTimeout")},
 		{"retry-after", "delay after the first failed round of phase two; it doubles with each further one", period(&c.RetryAfter), nil},
 		{"retry-max", "longest delay between rounds of phase two", period(&c.RetryMax), nil},
 		{"retention", "how long the outcome of a finished transaction is kept, for clients and people who ask; 0 is 6 hours in the embedded log, and 3 minutes in a database or Redis", period(&c.Retention), nil},
 		{"xa-not-found-grace", "how long after a transaction's time-out the server still waits for an XA branch that the database does not know", period(&c.XANotFoundGrace), seata("server.xaerNotaRetryTimeout")},
-		{"parallel-branches", "send the orders to the branches of different resources of a transaction in parallel, not one after the other", yesNo(&c.ParallelBranches), seata("server.enableParallelHandleBranch")},
+		{"parallel-branches", "send the phase-two requests to the branches of different resources of a transaction in parallel, not one after the other", yesNo(&c.ParallelBranches), seata("server.enableParallelHandleBranch")},
 		{"undo.save-days", "age in days from which resource managers are told to delete undo records; those of open transactions stay", number(&c.UndoSaveDays), seata("server.undo.logSaveDays")},
 		{"undo.delete-period", "how often resource managers are told to delete old undo records", period(&c.UndoDeletePeriod), seata("server.undo.logDeletePeriod")},
 	})

@@ -85,10 +85,10 @@ func metrics() []metric {
 		counter("requests_refused", "Requests answered with a failure.", func(s *snapshot) uint64 { return s.coordinator.Refused }),
 		counter("batches", "Decisions made durable.", func(s *snapshot) uint64 { return s.coordinator.Batches }),
 		counter("batches_moved", "Decisions taken again because another node was faster.", func(s *snapshot) uint64 { return s.coordinator.Moved }),
-		counter("orders", "Phase-two orders given to resource managers.", func(s *snapshot) uint64 { return s.coordinator.Orders }),
-		counter("orders_unanswered", "Phase-two orders without a proper answer.", func(s *snapshot) uint64 { return s.coordinator.Unanswered }),
-		counter("orders_withheld", "Phase-two orders withheld because the server was suspended after deciding them.", func(s *snapshot) uint64 { return s.coordinator.Withheld }),
-		gauge("orders_waiting", "Phase-two orders that wait for a slow resource manager.", func(s *snapshot) int { return s.coordinator.OrdersWaiting }),
+		counter("orders", "Phase-two requests given to resource managers.", func(s *snapshot) uint64 { return s.coordinator.Orders }),
+		counter("orders_unanswered", "Phase-two requests without a proper answer.", func(s *snapshot) uint64 { return s.coordinator.Unanswered }),
+		counter("orders_withheld", "Phase-two requests withheld because the server was suspended after deciding them.", func(s *snapshot) uint64 { return s.coordinator.Withheld }),
+		gauge("orders_waiting", "Phase-two requests that wait for a slow resource manager.", func(s *snapshot) int { return s.coordinator.OrdersWaiting }),
 		gauge("transactions_ticking", "Global transactions that the due-loop is processing.", func(s *snapshot) int { return s.coordinator.Ticking }),
 
 		gauge("store_ready", "1 while the store answers, 0 while it does not: /health says so too.", func(s *snapshot) int { return s.ready() }),
@@ -104,13 +104,13 @@ func metrics() []metric {
 		gauge("resource_managers", "Connected resource managers.", func(s *snapshot) int { return s.peers.RMs }),
 		gauge("resources", "Different resource ids served by connected resource managers.", func(s *snapshot) int { return s.peers.Resources }),
 
-		gauge("resource_managers_remote", "Resource managers connected to other nodes that orders may go to.", func(s *snapshot) int { return s.peers.Remote }),
+		gauge("resource_managers_remote", "Resource managers connected to other nodes that phase-two requests may go to.", func(s *snapshot) int { return s.peers.Remote }),
 
 		gauge("nodes", "Other coordinators that share the store.", func(s *snapshot) int { return s.mesh.Nodes }),
 		gauge("nodes_linked", "Other coordinators that this one has a link to.", func(s *snapshot) int { return s.mesh.Links }),
 		gauge("nodes_linking", "Other coordinators that have a link to this one.", func(s *snapshot) int { return s.mesh.Guests }),
-		counter("orders_relayed", "Phase-two orders given by way of another coordinator.", func(s *snapshot) uint64 { return s.mesh.Relayed }),
-		counter("orders_carried", "Phase-two orders of other coordinators given to resource managers of this one.", func(s *snapshot) uint64 { return s.mesh.Carried }),
+		counter("orders_relayed", "Phase-two requests given by way of another coordinator.", func(s *snapshot) uint64 { return s.mesh.Relayed }),
+		counter("orders_carried", "Phase-two requests of other coordinators given to resource managers of this one.", func(s *snapshot) uint64 { return s.mesh.Carried }),
 		counter("requests_forwarded", "Requests of clients passed on to another coordinator.", func(s *snapshot) uint64 { return s.mesh.Forwarded }),
 		counter("requests_taken", "Requests passed on by other coordinators.", func(s *snapshot) uint64 { return s.mesh.Taken }),
 

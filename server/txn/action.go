@@ -52,8 +52,8 @@ var (
 		st.batch.Change = []storage.BranchChange{change}
 		st.changed = true
 	}}
-	dropIdle  = action{name: "drop branches that need no order", run: func(st *step) { st.drop(nothingToDo) }}
-	dropFinal = action{name: "drop branches that need no order to commit", run: func(st *step) { st.drop(nothingToCommit) }}
+	dropIdle  = action{name: "drop branches that need no request", run: func(st *step) { st.drop(nothingToDo) }}
+	dropFinal = action{name: "drop branches that need no request to commit", run: func(st *step) { st.drop(nothingToCommit) }}
 	unlock    = action{name: "release all row locks", run: func(st *step) {
 		for i := range st.s.Branches {
 			if st.s.Branches[i].Locked {
@@ -140,9 +140,9 @@ func finishWith(st *step, outcome protocol.GlobalStatus) {
 
 // What leaves once the Batch is durable.
 var (
-	orderCommit = action{effect: true, name: "order commits", run: func(st *step) { st.sendPhaseTwo(false) }}
+	orderCommit = action{effect: true, name: "request commits", run: func(st *step) { st.sendPhaseTwo(false) }}
 
-	orderRollback = action{effect: true, name: "order a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
+	orderRollback = action{effect: true, name: "request a rollback", run: func(st *step) { st.sendPhaseTwo(true) }}
 
 	reply = action{effect: true, name: "reply with the status", run: func(st *step) {
 		st.emit(Reply{Status: Status(st.s)})

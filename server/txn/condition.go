@@ -17,13 +17,13 @@ var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
 		return st.now >= st.s.Global.Deadline()
 	}}
-	idle = &condition{"no branch needs an order", func(st *step) bool {
+	idle = &condition{"no branch needs a request", func(st *step) bool {
 		return noOrders(st.s, nothingToDo)
 	}}
-	idleToCommit = &condition{"no branch needs an order to commit", func(st *step) bool {
+	idleToCommit = &condition{"no branch needs a request to commit", func(st *step) bool {
 		return noOrders(st.s, nothingToCommit)
 	}}
-	timeUpAndIdle = &condition{"the time-out has passed and no branch needs an order", func(st *step) bool {
+	timeUpAndIdle = &condition{"the time-out has passed and no branch needs a request", func(st *step) bool {
 		return timeUp.holds(st) && idle.holds(st)
 	}}
 	asynchronous = &condition{"all branches commit asynchronously", func(st *step) bool {
@@ -73,18 +73,18 @@ var (
 		return st.s.Branch(st.event.(Report).BranchID) == nil
 	}}
 
-	answersToRollback = &condition{"the answers are to rollback orders", func(st *step) bool {
+	answersToRollback = &condition{"the answers are to rollback requests", func(st *step) bool {
 		return st.event.(*Answers).Rollback
 	}}
-	answersToCommit = &condition{"the answers are to commit orders", func(st *step) bool {
+	answersToCommit = &condition{"the answers are to commit requests", func(st *step) bool {
 		return !st.event.(*Answers).Rollback
 	}}
 	nothingNew = &condition{"the answers change nothing", func(st *step) bool {
 		d := &st.digest
 		return len(d.done) == 0 && !d.failed && !d.hopeless && !d.sagaDone
 	}}
-	hopeless = &condition{"a branch can never carry out its order", func(st *step) bool { return st.digest.hopeless }}
-	failed   = &condition{"a branch needs the order again", func(st *step) bool { return st.digest.failed }}
+	hopeless = &condition{"a branch can never carry out its request", func(st *step) bool { return st.digest.hopeless }}
+	failed   = &condition{"a branch needs the request again", func(st *step) bool { return st.digest.failed }}
 	allDone  = &condition{"no branch is left", func(st *step) bool {
 		return st.digest.sagaDone || st.digest.rest == 0 && !isSaga(st.s)
 	}}

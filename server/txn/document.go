@@ -31,7 +31,7 @@ A transaction is in one of six phases. On an event, the coordinator carries out 
 phase whose event and condition match. It stores all *changes* together, before any of the *effects*
 leaves. To *finish* means to delete the transaction and keep only its outcome for a while. The events are
 *begin*, *commit*, *rollback* and *saga report* from a transaction manager,
-*register* and *report* from a resource manager, *answers* to the orders of one
+*register* and *report* from a resource manager, *answers* to the phase-two requests of one
 round of phase two, *tick*, which checks the time, and *operator*: what a person asks for.
 
 While an operator has stopped the retries, a transaction is stored with a status …Failed and shown as

@@ -86,7 +86,7 @@ var (
 		return seen != 0 && seen != Version(st.s)
 	}}
 	rollsBack     = &condition{"asked to roll back", func(st *step) bool { return st.asked() == AskRollback }}
-	rollsBackIdle = &condition{"asked to roll back, and no branch needs an order", func(st *step) bool {
+	rollsBackIdle = &condition{"asked to roll back, and no branch needs a request", func(st *step) bool {
 		return st.asked() == AskRollback && idle.holds(st)
 	}}
 	continues      = &condition{"asked to retry, or to resume stopped retries", (*step).resumes}
@@ -109,10 +109,10 @@ var (
 		b := st.resolved()
 		return b != nil && verifiedByService(st.s, b) && st.inTurn(b)
 	}}
-	resolvesLast = &condition{"asked to resolve the last branch, and no late order can undo the repair", func(st *step) bool {
+	resolvesLast = &condition{"asked to resolve the last branch, and no late request can undo the repair", func(st *step) bool {
 		return st.mayForget(st.resolved()) && len(st.s.Branches) == 1
 	}}
-	resolves = &condition{"asked to resolve a branch, and no late order can undo the repair", func(st *step) bool {
+	resolves = &condition{"asked to resolve a branch, and no late request can undo the repair", func(st *step) bool {
 		return st.mayForget(st.resolved())
 	}}
 )
@@ -147,10 +147,10 @@ var (
 		st.batch.Remove = append(st.batch.Remove, st.resolved().ID)
 		st.changed = true
 	}}
-	orderNext = action{effect: true, name: "order commits, or a rollback, as decided", run: func(st *step) {
+	orderNext = action{effect: true, name: "request commits, or a rollback, as decided", run: func(st *step) {
 		st.sendPhaseTwo(!Commits(st.s))
 	}}
-	orderWithout = action{effect: true, name: "order the saga on, without the step", run: func(st *step) {
+	orderWithout = action{effect: true, name: "continue the saga, without the step", run: func(st *step) {
 		st.emit(Send{Rollback: !Commits(st.s), Orders: []Order{sagaOrder(st.after(), st.event.(Operate).Branch)}})
 	}}
 	refuseAbsent = action{effect: true, name: "refuse: unknown transaction", run: func(st *step) {

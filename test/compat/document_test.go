@@ -88,7 +88,7 @@ Clients of seata-go also work unchanged:
 
 - Their first request may overtake their registration; the coordinator waits up to 3 s for that.
 - A lock key without rows, such as ` + "`ORDER_TBL:;`" + `, locks none.
-- After a reconnection they do not register their resources again, but still get the orders for their application.
+- After a reconnection they do not register their resources again, but still get the phase-two requests for their application.
 - Their resource id is the DSN up to the question mark, so they do not see the row locks of Java services on
   the same database.
 

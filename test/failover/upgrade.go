@@ -133,7 +133,7 @@ func (l *load) goOn(ctx context.Context) error {
 	return nil
 }
 
-// ready tells whether the next node may be stopped.
+// ready reports whether the next node may be stopped.
 func (n *node) ready(ctx context.Context) bool {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.process.Address+"/ready", nil)
 	if err != nil {

@@ -72,7 +72,7 @@ func (v *whereVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *whereVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, v.refused == nil }
 
-// nestedLock tells whether a query within the query locks rows.
+// nestedLock reports whether a query within the query locks rows.
 func nestedLock(n *ast.SelectStmt) bool {
 	v := &lockVisitor{outer: n}
 	n.Accept(v)
@@ -93,7 +93,7 @@ func (v *lockVisitor) Enter(n ast.Node) (ast.Node, bool) {
 
 func (v *lockVisitor) Leave(n ast.Node) (ast.Node, bool) { return n, !v.found }
 
-// aggregates tells whether the select list folds rows together.
+// aggregates reports whether the select list folds rows together.
 func aggregates(fields *ast.FieldList) bool {
 	v := &aggregateVisitor{}
 	if fields != nil {

@@ -36,7 +36,7 @@ func Java(classpath string, arguments ...string) *exec.Cmd {
 // keepClasses has a virtual machine write an archive when it ends by itself.
 const keepClasses = "-XX:ArchiveClassesAtExit="
 
-// KeepsClasses tells whether a command of Java's is to leave such an archive for those after
+// KeepsClasses reports whether a command of Java's is to leave such an archive for those after
 // it: it should end by itself.
 func KeepsClasses(cmd *exec.Cmd) bool {
 	return slices.ContainsFunc(cmd.Args, func(a string) bool { return strings.HasPrefix(a, keepClasses) })

@@ -33,7 +33,7 @@ ip link set lo up && ip link add qiao0 type veth peer name qiao1 &&
 ip addr add ` + NamespaceAddress + `/24 dev qiao0 && ip link set qiao0 up && ip link set qiao1 up || exit 125
 exec "$@"`
 
-// InNamespace tells whether this is the second run of a test, in its namespace.
+// InNamespace reports whether this is the second run of a test, in its namespace.
 func InNamespace() bool { return os.Getenv(namespaceVariable) != "" }
 
 // RunInNamespace runs the test t a second time, in a process that has a network

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -180,7 +181,7 @@ const settleTimeout = 3 * time.Minute
 // settle waits until nothing is left, or not for ever: undo records are deleted in batches.
 func (s *shop) settle(ctx context.Context) (leftovers, error) {
 	deadline := time.Now().Add(settleTimeout)
-	for pause := 50 * time.Millisecond; ; pause = min(2*pause, time.Second) {
+	for n := 0; ; n++ {
 		left, err := s.databases.left(ctx)
 		if err != nil {
 			return nil, err
@@ -194,7 +195,7 @@ func (s *shop) settle(ctx context.Context) (leftovers, error) {
 		if len(left.differences()) == 0 || time.Now().After(deadline) {
 			return left, nil
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := sleep(ctx, backoff.Delay(n, 50*time.Millisecond, time.Second)); err != nil {
 			return nil, err
 		}
 	}

@@ -117,7 +117,7 @@ func (w *writer) handle(i *annotated, a action) string {
 	return "*compensation.Handle[" + w.argument(i, a) + ", " + cmp.Or(a.result, "struct{}") + "]"
 }
 
-// whole tells whether the one parameter of an action is its argument itself: one
+// whole reports whether the one parameter of an action is its argument itself: one
 // whose type has a name. Others become fields of a struct.
 func whole(a action) bool {
 	if len(a.params) != 1 {

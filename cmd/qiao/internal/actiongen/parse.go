@@ -160,7 +160,7 @@ func (s *source) readAction(methods map[string]*ast.Field, m *ast.Field, d direc
 	return a
 }
 
-// sameParams tells whether two methods have the same parameters, in whatever order.
+// sameParams reports whether two methods have the same parameters, in whatever order.
 func sameParams(a, b []param) bool {
 	return len(a) == len(b) && !slices.ContainsFunc(a, func(p param) bool { return !slices.Contains(b, p) })
 }

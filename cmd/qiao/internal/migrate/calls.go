@@ -45,7 +45,7 @@ func (r *rewriter) needsPgx() {
 	r.leave(r.file.Name, "", do)
 }
 
-// opens tells whether n is the driver's name in a sql.Open that is rewritten.
+// opens reports whether n is the driver's name in a sql.Open that is rewritten.
 func (r *rewriter) opens(n ast.Node, stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok || len(call.Args) != 2 || call.Args[0] != n {
@@ -83,7 +83,7 @@ func (r *rewriter) driverName(n *ast.BasicLit, stack []ast.Node) {
 	}
 }
 
-// isRegistration tells whether a node is an argument of datasource.Register, so that the program is rewritten already.
+// isRegistration reports whether a node is an argument of datasource.Register, so that the program is rewritten already.
 func isRegistration(stack []ast.Node) bool {
 	call, ok := parent(stack).(*ast.CallExpr)
 	if !ok {
@@ -136,7 +136,7 @@ func logsAndEnds(name string) rule {
 	}
 }
 
-// isPlain tells whether an argument is a text that is logged as it is.
+// isPlain reports whether an argument is a text that is logged as it is.
 func (r *rewriter) isPlain(n ast.Expr, format bool) bool {
 	text, constant := r.textOf(n)
 	basic, ok := r.typeOf(n).Underlying().(*types.Basic)

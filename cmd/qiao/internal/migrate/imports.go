@@ -64,7 +64,7 @@ func (r *rewriter) finish() ([]byte, error) {
 	return text, err
 }
 
-// replaced tells whether an edit takes the place of a node.
+// replaced reports whether an edit takes the place of a node.
 func (r *rewriter) replaced(n ast.Node) bool {
 	start, end := r.tok.Offset(n.Pos()), r.tok.Offset(n.End())
 	return slices.ContainsFunc(r.edits, func(e edit) bool { return e.start <= start && end <= e.end })
@@ -105,7 +105,7 @@ func (r *rewriter) unused() map[*ast.ImportSpec]bool {
 	return gone
 }
 
-// forEffect tells whether an import only makes seata-go register drivers and the like. The program registers ours
+// forEffect reports whether an import only makes seata-go register drivers and the like. The program registers ours
 // by the same names.
 func forEffect(spec *ast.ImportSpec) bool {
 	target, err := strconv.Unquote(spec.Path.Value)
@@ -258,7 +258,7 @@ func (r *rewriter) changeImports(gone map[*ast.ImportSpec]bool, added []string) 
 	}
 }
 
-// isStandard tells whether the package of an import is of the standard library.
+// isStandard reports whether the package of an import is of the standard library.
 func (r *rewriter) isStandard(importLine string) bool {
 	target := strings.TrimSuffix(importLine[strings.IndexByte(importLine, '"')+1:], `"`)
 	first, _, _ := strings.Cut(target, "/")

@@ -32,7 +32,7 @@ type Plan struct {
 	Left []Left
 	// Next are commands that complete the change, each to be run in a module's directory.
 	Next []Step
-	// Found tells whether the tree has anything of seata-go.
+	// Found reports whether the tree has anything of seata-go.
 	Found bool
 }
 
@@ -91,7 +91,7 @@ func New(dir, version string) (*Plan, error) {
 	return p, nil
 }
 
-// writable tells whether a file may change: it is whole, and a person wrote it.
+// writable reports whether a file may change: it is whole, and a person wrote it.
 func writable(r *rewriter) bool { return r.broken == nil && !ast.IsGenerated(r.file) }
 
 // take adds what became of a file, and returns the names of seata-go's configuration files that it has.
