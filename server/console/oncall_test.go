@@ -63,7 +63,7 @@ func TestAnOperatorEndsWhatHangsInTheConsole(t *testing.T) {
 			defer outside.Close()
 			c, db := w.service(stock)
 			hung := w.hungTry(c, f)
-			answer, err := json.Marshal(map[string]string{"dirty": w.dirty(c, db, stock.plain), "away": w.away(warehouse), "hung": hung})
+			answer, err := json.Marshal(map[string]string{"dirty": w.dirty(c, db, stock.plain), "away": w.away(c, warehouse), "hung": hung})
 			require.NoError(t, err)
 			run(t, []string{"CONSOLE=http://" + w.address, "OUTSIDE=" + outside.URL, "CHROMIUM=" + chromium, "HANGING=" + string(answer)}, "node", "--test", "dev/oncall.js")
 			for _, b := range []*books{stock, warehouse} {
@@ -125,12 +125,12 @@ func (w *world) dirty(c *client.Client, db, plain *sql.DB) (x string) {
 }
 
 // away leaves an open transaction whose service has died.
-func (w *world) away(b *books) string {
+func (w *world) away(caller *client.Client, b *books) string {
 	c, err := client.Open(w.Context(), client.Config{Addresses: []string{w.address}, ApplicationID: b.service})
 	require.NoError(w, err)
 	db, err := datasource.Open(w.Context(), c.RM(), datasource.Config{Driver: w.driver, DSN: b.dsn})
 	require.NoError(w, err)
-	tx, err := c.TM().Begin(w.Context(), tm.Options{Name: "order caps", Timeout: time.Hour})
+	tx, err := caller.TM().Begin(w.Context(), tm.Options{Name: "order caps", Timeout: time.Hour})
 	require.NoError(w, err)
 	_, err = db.ExecContext(xid.NewContext(w.Context(), tx.XID()), "UPDATE stock SET amount = amount - 1 WHERE item = 'cap'")
 	require.NoError(w, err)
