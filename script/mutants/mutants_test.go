@@ -41,7 +41,6 @@ func TestMutantsAreCaught(t *testing.T) {
 
 // What a suite saw is told in a few words: by the simulator, by a part of a test, by Go.
 func TestWhatASuiteSaw(t *testing.T) {
-	testenv.Integration(t)
 	for output, want := range map[string]string{
 		"    sim_test.go:36: seed 7: 5 committed, 1 violations\n          at 3s: I1: committed twice\n        replay: go test\n--- FAIL: TestSeeds (0.1s)\n": "seed 7, 3s: I1: committed twice",
 		"--- FAIL: TestStories (0.1s)\n    --- FAIL: TestStories/tasks (0.1s)\nFAIL\n":                                                                       "TestStories/tasks",
@@ -54,7 +53,7 @@ func TestWhatASuiteSaw(t *testing.T) {
 // A change that no suite sees is reported.
 func TestSurvivorsAreReported(t *testing.T) {
 	testenv.Integration(t)
-	m := changeOf("mode.go", "// nothingToDo tells whether a branch needs no request: its local part failed, or\n", "// nothingToDo:\n")
+	m := changeOf("mode.go", "package txn\n", "package txn // unchanged\n")
 	v, err := newBench(t).try(t.Context(), 0, &m)
 	require.NoError(t, err)
 	require.False(t, v.caught)

@@ -19,7 +19,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/qiao-tx/qiao/test/upgrade"
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 const usage = `Runs each release's own black-box tests, examples and samples against the working tree.
@@ -102,7 +102,7 @@ func run(ctx context.Context, o options) error {
 
 // prepare builds the tree of each selected release below scratch.
 func prepare(ctx context.Context, scratch string, o options) (releases []*release, err error) {
-	known, err := upgrade.Releases(".")
+	known, err := supported.Releases(".")
 	if err != nil {
 		return nil, fmt.Errorf("run this at the root of the repository: %w", err)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/test/upgrade"
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 // fakeResults makes the results of a run from entries of the form "action test output", separated by commas.
@@ -77,7 +77,7 @@ func TestEachAssertionIsAFailureOfItsOwn(t *testing.T) {
 }
 
 func TestEveryReleaseHasAValidList(t *testing.T) {
-	commits, err := upgrade.Releases("../..")
+	commits, err := supported.Releases("../..")
 	require.NoError(t, err)
 	for _, commit := range commits {
 		text, err := os.ReadFile("releases/" + commit + ".yaml")

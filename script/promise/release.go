@@ -17,7 +17,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/qiao-tx/qiao/test/upgrade"
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 // release has the tests of one release, in a tree with the present code.
@@ -40,7 +40,7 @@ func checkOut(ctx context.Context, commit, tree string, packages []string) (*rel
 	if err != nil {
 		return nil, fmt.Errorf("%s.yaml: %w", stem, err)
 	}
-	supported, err := upgrade.Supported(".")
+	offered, err := supported.Packages(".")
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func checkOut(ctx context.Context, commit, tree string, packages []string) (*rel
 		}
 		// A sample is a user's program, so all its tests see Qiao from outside.
 		blackBox := matchPackage(dir, "samples/...") ||
-			slices.Contains(supported, dir) && external ||
+			slices.Contains(offered, dir) && external ||
 			slices.ContainsFunc(expected.BlackBox, func(pattern string) bool { return matchTest(name, pattern) })
 		if blackBox {
 			r.add(tree, dir, tests)

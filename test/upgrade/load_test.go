@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/tools/go/packages"
 
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -37,11 +38,11 @@ func (s packageSet) Import(path string) (*types.Package, error) {
 // loadSupported returns the supported packages of this version.
 func loadSupported(t *testing.T) packageSet {
 	t.Helper()
-	dirs, err := Supported(root)
+	dirs, err := supported.Packages(root)
 	require.NoError(t, err)
 	set, byModule := packageSet{}, map[string][]string{}
 	for _, dir := range dirs {
-		if m := ModuleOf(root, dir); m == "client/pixiu" { // its dependencies take minutes to download and compile
+		if m := supported.ModuleOf(root, dir); m == "client/pixiu" { // its dependencies take minutes to download and compile
 			set[module+dir] = loadDeclarations(t, dir)
 		} else {
 			byModule[m] = append(byModule[m], module+dir)
@@ -87,7 +88,7 @@ func loadDeclarations(t *testing.T, dir string) *types.Package {
 	}
 	imports := slices.DeleteFunc(source.Imports, func(path string) bool {
 		if ours, ok := strings.CutPrefix(path, module); ok {
-			return ModuleOf(root, ours) != "."
+			return supported.ModuleOf(root, ours) != "."
 		}
 		return strings.Contains(path, ".")
 	})

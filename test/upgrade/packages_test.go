@@ -20,6 +20,7 @@ import (
 	"golang.org/x/exp/apidiff"
 	"golang.org/x/tools/go/gcexportdata"
 
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -36,7 +37,7 @@ func record(t *testing.T, name string, content []byte) {
 // recorded returns the path of each release's file with that name.
 func recorded(t *testing.T, name string) (files []string) {
 	t.Helper()
-	releases, err := Releases(root)
+	releases, err := supported.Releases(root)
 	require.NoError(t, err)
 	require.Subset(t, releases, []string{"684ec48", "498f091e"})
 	for _, commit := range releases {
@@ -58,7 +59,7 @@ func TestPackagesAreCompatible(t *testing.T) {
 		for path, was := range old {
 			now := current[path]
 			if now == nil {
-				t.Errorf("%s: package %s is gone from %s", file, path, packagesPage)
+				t.Errorf("%s: package %s is gone from %s", file, path, supported.Page)
 				continue
 			}
 			for _, message := range incompatible(was, now) {

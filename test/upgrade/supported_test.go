@@ -10,17 +10,19 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 // A new package cannot escape the API check unnoticed.
 func TestEveryImportablePackageIsListed(t *testing.T) {
-	supported, err := Supported(root)
+	offered, err := supported.Packages(root)
 	require.NoError(t, err)
-	others, err := listed(root, "Implementation packages")
+	others, err := supported.Listed(root, "Implementation packages")
 	require.NoError(t, err)
-	patterns := slices.Concat(supported, others)
+	patterns := slices.Concat(offered, others)
 	for _, pattern := range patterns {
-		require.DirExists(t, filepath.Join(root, strings.TrimSuffix(pattern, "...")), "%s lists it", packagesPage)
+		require.DirExists(t, filepath.Join(root, strings.TrimSuffix(pattern, "...")), "%s lists it", supported.Page)
 	}
 	require.NoError(t, fs.WalkDir(os.DirFS(root), ".", func(dir string, entry fs.DirEntry, err error) error {
 		if err != nil || !entry.IsDir() || dir == "." {
@@ -32,7 +34,7 @@ func TestEveryImportablePackageIsListed(t *testing.T) {
 		}
 		p, _ := build.ImportDir(filepath.Join(root, dir), 0) // fails where there is no Go file
 		if len(p.GoFiles) > 0 && !p.IsCommand() && !slices.Contains(patterns, dir) {
-			t.Errorf("users can import %s: add it to a table in %s, or make it internal", dir, packagesPage)
+			t.Errorf("users can import %s: add it to a table in %s, or make it internal", dir, supported.Page)
 		}
 		return nil
 	}))

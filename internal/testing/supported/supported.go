@@ -1,4 +1,5 @@
-package upgrade
+// Package supported lists the packages and the releases that the compatibility promise covers.
+package supported
 
 import (
 	"fmt"
@@ -9,17 +10,17 @@ import (
 	"strings"
 )
 
-// packagesPage is the only list of the supported packages, so that the checks cover exactly what users read.
-const packagesPage = "docs/packages.md"
+// Page is the only list of the supported packages, so that the checks cover exactly what users read.
+const Page = "docs/packages.md"
 
-// Supported returns the directories of the packages that users may import, relative to the root of the tree.
-func Supported(root string) ([]string, error) { return listed(root, "Supported packages") }
+// Packages returns the directories of the packages that users may import, relative to the root of the tree.
+func Packages(root string) ([]string, error) { return Listed(root, "Supported packages") }
 
 var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// listed returns the packages in a section of packagesPage.
-func listed(root, heading string) (dirs []string, err error) {
-	page, err := os.ReadFile(filepath.Join(root, packagesPage))
+// Listed returns the packages in a section of Page.
+func Listed(root, heading string) (dirs []string, err error) {
+	page, err := os.ReadFile(filepath.Join(root, Page))
 	if err != nil {
 		return nil, err
 	}
@@ -29,7 +30,7 @@ func listed(root, heading string) (dirs []string, err error) {
 		dirs = append(dirs, span[1])
 	}
 	if len(dirs) == 0 {
-		return nil, fmt.Errorf("%s lists no package under %q", packagesPage, heading)
+		return nil, fmt.Errorf("%s lists no package under %q", Page, heading)
 	}
 	return dirs, nil
 }
