@@ -151,12 +151,12 @@ func testIdle(e *env) error {
 // testGone: the application that changed the row disappears; another one on
 // the same database carries the rollback out.
 func testGone(e *env) error {
+	first := e.app
+	e.app = e.openOther() // begins the transaction, since Close would roll back one of the first
 	tx := e.undecided(func(ctx context.Context) error { return e.add(ctx, 1, 1) })
 	ctx, cancel := tx.Bind(e.t.Context())
 	defer cancel()
 	require.NoError(e.t, e.db.Close())
-	first := e.app
-	e.app = e.openOther()
 	e.db = e.join(e.app, "mysql", e.dsn)
 	require.NoError(e.t, first.Close(e.t.Context()))
 	<-ctx.Done()
