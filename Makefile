@@ -154,7 +154,7 @@ bench: build ## the server's speed at 1, 64 and 256 callers beside the ceiling o
 	@script/bench $(BENCH)
 
 orders: build ## an application's orders in every mode, on throw-away databases; DATABASES='MariaDB|MySQL' ORDERS='--workload tpcc --duration 10s' chooses
-	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./internal/appbench -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args -- $(ORDERS)
+	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./cmd/qiao/appbench -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args -- $(ORDERS)
 
 compare: build ## the same orders under Qiao, Java Seata and seata-go; DATABASES=MariaDB COMPARE='--workload uncontended --jvm-warmup 1m' chooses (needs Maven)
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C test/seatago test -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(COMPARE)
@@ -164,7 +164,7 @@ overload: build ## a server on 15 % of a processor that is asked for three times
 
 docs: ## regenerate what is generated under docs/
 	go test ./server/config -run Documentation -update
-	go test ./server/txn ./server/api ./server/daemon ./script/tidy -run Document -rewrite
+	go test ./server/txn ./server/api ./server/daemon -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
 chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time

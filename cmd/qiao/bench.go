@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/cmd/qiao/load"
 	"github.com/qiao-tx/qiao/internal/certs"
-	"github.com/qiao-tx/qiao/internal/load"
 )
 
 type benchFlags struct {

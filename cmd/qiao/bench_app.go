@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/appbench"
+	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/child"
 )

@@ -16,7 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/spf13/cobra"
 
-	"github.com/qiao-tx/qiao/internal/load"
+	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
 const responderCommand = "bench-responder"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/qiao-tx/qiao/internal/load"
+	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
 // compareHTTP runs the same TCC load over HTTP and over Seata's protocol.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // operand is Plain, except that a value which arrived as text remembers that.

@@ -11,7 +11,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // Plain turns a value into the ones that the log can hold: nil, bool, int64, float64,

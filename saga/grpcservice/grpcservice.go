@@ -26,9 +26,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // Metadata that every call has beside the XID.

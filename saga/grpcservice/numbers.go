@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // withNumbers makes numbers of the integers of 64 bits in a message. Protobuf's JSON form

@@ -24,11 +24,11 @@ import (
 
 	"golang.org/x/text/encoding/htmlindex"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/internal/redial"
 	"github.com/qiao-tx/qiao/internal/textfile"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // Headers that every request has beside the XID's.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 

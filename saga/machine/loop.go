@@ -7,7 +7,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 

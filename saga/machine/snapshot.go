@@ -4,7 +4,7 @@ import (
 	"maps"
 	"reflect"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // saveVariables puts a snapshot of the variables into the instance, for the log.

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/expression"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
 

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // textMark follows a value that arrived as text. To every other reader of the tables it is white space in JSON.

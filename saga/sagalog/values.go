@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/fromtext"
 	"github.com/qiao-tx/qiao/saga/expression"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
 
 // encode writes parameters as the tables take them; "" for none.

@@ -19,7 +19,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/load"
+	"github.com/qiao-tx/qiao/cmd/qiao/load"
 )
 
 // result has the figures of one run. Its maps are per transaction.

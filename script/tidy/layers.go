@@ -7,7 +7,7 @@ type Package struct {
 	// Pure packages have no goroutine, channel, mutex, clock, random source, I/O
 	// or log.
 	Pure bool
-	// Job is the package's one job, for docs/source.md.
+	// Job is the package's one job.
 	Job string
 	// Imports names the packages that it may import, and with each of them the packages
 	// that that one may import. Tests may import more.
@@ -15,7 +15,7 @@ type Package struct {
 }
 
 // Packages is the table of packages. A package that is not in it fails the test, and
-// so does a row without a package. docs/source.md shows it (make docs).
+// so does a row without a package.
 //
 //tidy:long a table
 func Packages() []Package {
@@ -74,8 +74,9 @@ func Packages() []Package {
 		{"server/operator", false, "the values of the HTTP API for operators, and a client for it", []string{"internal/rowdiff"}},
 		{"server/repairsql", false, "writes the SQL that repairs dirty rollbacks", []string{"server/operator"}},
 		{"server/peers", false, "the connected clients; chooses the channel for a resource in Seata's order of fallback", []string{"internal/inquiry", "protocol/rpc"}},
+		{"server/internal/allowlist", false, "decides which URLs may be called", nil},
 		{"server/callback", false, "confirms and cancels the branches that are enlisted over HTTP",
-			[]string{"server/operator", "protocol", "internal/allowlist", "internal/callsign"}},
+			[]string{"server/operator", "protocol", "server/internal/allowlist", "internal/callsign"}},
 		{"server/api", false, "the HTTP API for operators and applications: who may ask what, checked input, bounded answers",
 			[]string{"internal/build", "server/coordinator", "server/accounts", "server/callback", "server/peers", "server/history", "internal/loopback", "server/repairsql"}},
 		{"server/console", false, "the web console: serves its pages, which see only the HTTP API for operators", nil},
@@ -92,7 +93,7 @@ func Packages() []Package {
 		{"server/backup", false, "writes all that a store holds into one file, and makes a store of it again", []string{"server/txn", "storage/move", "storage/replica"}},
 		{"server/daemon", false, "a complete server: starts its parts in order and stops them",
 			[]string{"server/api", "server/backup", "storage/archive/sqlite", "server/signon", "server/console", "server/gateway", "server/lead", "server/config", "client/naming", "internal/certs"}},
-		{"server/config", false, "the server's configuration: parsing, validation, defaults", []string{"server/operator", "internal/allowlist", "client/centre", "internal/textfile"}},
+		{"server/config", false, "the server's configuration: parsing, validation, defaults", []string{"server/operator", "server/internal/allowlist", "client/centre", "internal/textfile"}},
 
 		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/txlabel"}},
 		{"rm", false, "the Resource interface, and a resource manager's requests to the coordinator", []string{"protocol", "internal/inquiry", "internal/inflight", "internal/phasetwo", "internal/rowdiff"}},
@@ -109,7 +110,8 @@ func Packages() []Package {
 
 		{"saga/statelang", pure, "Seata's JSON language for state machines: parses, checks, and locates errors",
 			[]string{"saga/expression", "internal/textfile"}},
-		{"saga/expression", pure, "the expressions and small scripts of state machines", []string{"internal/exactjson", "internal/fromtext"}},
+		{"saga/internal/fromtext", pure, "values of sagas that remember the text from which they were parsed", []string{"internal/exactjson"}},
+		{"saga/expression", pure, "the expressions and small scripts of state machines", []string{"internal/exactjson", "saga/internal/fromtext"}},
 		{"saga/machine", pure, "determines the next step and the statuses of a state machine's instance",
 			[]string{"saga/statelang", "saga/expression"}},
 		{"saga/javaerror", pure, "errors as Java's serialization writes them", []string{"saga/machine"}},
@@ -218,19 +220,13 @@ func Packages() []Package {
 		{"client/pixiu/gateway", false, "Pixiu with this filter", []string{"client", "client/pixiu"}},
 
 		{"internal/exactjson", pure, "JSON in which numbers keep their type and every digit, even if Go has no type for them", nil},
-		{"internal/fromtext", pure, "values of sagas that remember the text from which they were parsed", []string{"internal/exactjson"}},
 		{"internal/testing/exacttest", false, "random values that reveal inexact conversions, for tests", nil},
 		{"internal/bounded", false, "reads files and standard input into memory, up to a limit", nil},
 		{"internal/loopback", false, "distinguishes programs on this machine from those behind a sidecar", nil},
 		{"internal/textfile", pure, "reads text files as people save them, and returns UTF-8", nil},
-		{"internal/allowlist", false, "decides which URLs may be called", nil},
 		{"internal/callsign", false, "signs and verifies the coordinator's calls over HTTP", nil},
 		{"internal/redial", false, "an HTTP transport that leaves a connection on which a call got no answer in time", nil},
 		{"cmd/qiao/internal/actiongen", false, "generates the code that registers annotated interfaces, for qiao gen", nil},
-		{"internal/load", false, "generates the load of qiao bench, and measures",
-			[]string{"protocol/rpc", "internal/scrape", "internal/certs"}},
-		{"internal/appbench", false, "runs the orders of qiao bench app through the SDK, and checks the books",
-			[]string{"client", "datasource", "rm/tcc/fence", "internal/sqlerr"}},
 		{"cmd/qiao/internal/pcap", false, "extracts the bytes of TCP connections from captured packets", nil},
 		{"internal/wiretap", false, "finds the frames in byte streams; a proxy that reports the frames it forwards", []string{"protocol/rpc"}},
 		{"internal/scrape", false, "reads the metrics that a server publishes for Prometheus", nil},
@@ -264,7 +260,7 @@ func Packages() []Package {
 		{"internal/child", false, "runs a program as a process: start, wait, kill, stop", nil},
 		{"script/bench-history", false, "measures what recording a finished transaction costs, and how long a search by key takes",
 			[]string{"server/history", "storage/archive/sqlite", "storage/sqldb", "storage/redis"}},
-		{"script/bench-stages", false, "measures the serial stages of a cluster's leader", []string{"server/daemon", "internal/load"}},
+		{"script/bench-stages", false, "measures the serial stages of a cluster's leader", []string{"server/daemon", "cmd/qiao/load"}},
 		{"script/demo", false, "the program of make demo: qiao demo without the parts that it does not need", []string{"server/daemon", "samples/shop/play"}},
 		{"samples/shop/service", false, "the sample shop: order, stock, account and points services over HTTP, in each mode",
 			[]string{"client", "client/http", "rm/tcc/fence", "saga", "saga/sagalog"}},
@@ -318,6 +314,10 @@ func Packages() []Package {
 		{"internal/build", false, "tells which build is running: version, commit, formats of stored data", nil},
 		{"script/release", false, "make tags and make release: versions of the modules, programs, packages, image; a module of its own", nil},
 		{"script/chart", false, "renders the examples of the Helm chart; a module of its own", nil},
+		{"cmd/qiao/load", false, "generates the load of qiao bench, and measures",
+			[]string{"protocol/rpc", "internal/scrape", "internal/certs"}},
+		{"cmd/qiao/appbench", false, "runs the orders of qiao bench app through the SDK, and checks the books",
+			[]string{"client", "datasource", "rm/tcc/fence", "internal/sqlerr"}},
 		{"cmd/qiao/internal/backends", false, "opens the store, the registry and the configuration centre that the settings name",
 			[]string{
 				"server/daemon", "storage/move", "storage/redis", "storage/sqldb", "client/centre/apollo", "client/naming/consul",

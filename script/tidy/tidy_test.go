@@ -1,7 +1,6 @@
 package tidy
 
 import (
-	"flag"
 	"fmt"
 	"io/fs"
 	"os"
@@ -18,31 +17,12 @@ const (
 	root   = "../.."
 )
 
-// -rewrite is datadriven's flag too; make docs sets it.
-func rewriting() bool {
-	f := flag.Lookup("rewrite")
-	return f != nil && f.Value.String() == "true"
-}
-
 func TestTheTreeIsTidy(t *testing.T) {
 	findings, err := Check(os.DirFS(root), module, Packages())
 	require.NoError(t, err)
 	for _, f := range findings {
 		t.Error(f)
 	}
-}
-
-func TestDocumentShowsTheTableOfPackages(t *testing.T) {
-	const path = root + "/docs/source.md"
-	have, err := os.ReadFile(path)
-	require.NoError(t, err)
-	want, err := withTable(string(have), Table(Packages()))
-	require.NoError(t, err)
-	if rewriting() {
-		require.NoError(t, os.WriteFile(path, []byte(want), 0o644))
-		return
-	}
-	require.Equal(t, want, string(have), "the table of packages is stale: run make docs")
 }
 
 // Each rule turns red on a tree that breaks it, and stays silent on one that

@@ -19,7 +19,7 @@ import (
 var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal)(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
 
 // light are the packages under internal that the SDK is made of.
-var light = regexp.MustCompile(`/internal/(backoff|bounded|certs|claim|connwait|dialect/sqlite|exactjson|fromtext|shardproxy|sqlerr|inflight|inquiry|phasetwo|redial|rowdiff|textfile|tracing|txlabel)$`)
+var light = regexp.MustCompile(`/internal/(backoff|bounded|certs|claim|connwait|dialect/sqlite|exactjson|shardproxy|sqlerr|inflight|inquiry|phasetwo|redial|rowdiff|textfile|tracing|txlabel)$`)
 
 // TestServiceLinksOnlyTheSDK lists what a program in a module of its own links
 // when it uses the SDK with MySQL.

@@ -14,9 +14,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/allowlist"
 	"github.com/qiao-tx/qiao/internal/callsign"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/internal/allowlist"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/allowlist"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/internal/allowlist"
 )
 
 func TestCallsAreBounded(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/allowlist"
+	"github.com/qiao-tx/qiao/server/internal/allowlist"
 )
 
 // HTTP is the set-up of transactions over HTTP.

@@ -11,13 +11,13 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/qiao-tx/qiao/internal/allowlist"
 	"github.com/qiao-tx/qiao/internal/bounded"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/api"
 	"github.com/qiao-tx/qiao/server/callback"
 	"github.com/qiao-tx/qiao/server/config"
+	"github.com/qiao-tx/qiao/server/internal/allowlist"
 	"github.com/qiao-tx/qiao/storage"
 )
 

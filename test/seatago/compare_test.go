@@ -21,7 +21,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/appbench"
+	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"

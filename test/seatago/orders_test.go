@@ -23,7 +23,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/appbench"
+	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 )
 
 // ordersCommand, followed by an orderService as JSON, makes this program that service instead of the tests.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	bench "github.com/qiao-tx/qiao/internal/load"
+	bench "github.com/qiao-tx/qiao/cmd/qiao/load"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
