@@ -17,8 +17,11 @@ type Entry struct {
 	Table string
 	// Before has no rows for an insert, After none for a delete.
 	Before, After image.Image
-	// Settings are those of the session by which row-level security showed the rows.
+	// Settings are those of the session that the table's policies and triggers read.
 	Settings map[string]string
+	// Session has PostgreSQL's role and search_path, where a rollback might have others. They are not among Settings,
+	// because older readers would keep them for the following entries.
+	Session map[string]string
 	// Shape describes the table as the statement found it.
 	Shape Shape
 	// Extension is "" for an entry that every reader can undo.

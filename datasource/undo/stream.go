@@ -78,6 +78,8 @@ func (r reader) entry(e *Entry) error {
 			return r.any(&e.Shape)
 		case "settings":
 			return r.any(&e.Settings)
+		case "session":
+			return r.any(&e.Session)
 		case "beforeImage":
 			return r.image("before image", &e.Before)
 		case "afterImage":
