@@ -96,3 +96,18 @@ func numbered(query string) string {
 	}
 	return query
 }
+
+// transact runs statements in one local transaction, and returns the first error.
+func (e *env) transact(ctx context.Context, statements ...string) error {
+	tx, err := e.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	for _, statement := range statements {
+		if _, err := tx.ExecContext(ctx, statement); err != nil {
+			return fmt.Errorf("%s: %w", statement, err)
+		}
+	}
+	return tx.Commit()
+}

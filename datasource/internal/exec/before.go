@@ -26,7 +26,7 @@ type before struct {
 // readBefore takes the before image of an UPDATE or DELETE, and refuses what that shows to be unsafe.
 func readBefore(ctx context.Context, s *step, t plan.Target) (b before, err error) {
 	b.Target = t
-	if b.rows, err = readMatching(ctx, s, t, image.Columns(t.Table)); err != nil {
+	if t, b.rows, err = lockBefore(ctx, s, t); err != nil {
 		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))
 	}
 	if err = s.journal.checkSize(t.Table, b.rows); err == nil && t.Statement.Kind == sqlparse.Delete {
@@ -39,6 +39,55 @@ func readBefore(ctx context.Context, s *step, t plan.Target) (b before, err erro
 		b.cascade, err = findCascade(ctx, s, t, b.rows)
 	}
 	return b, err
+}
+
+// lockBefore reads and locks the rows of a target. ORMs assign all columns, also those that foreign keys refer to. If
+// these keep their values, the statement does not wait for referring rows, so neither may its image. The returned
+// target then lacks them.
+func lockBefore(ctx context.Context, s *step, t plan.Target) (plan.Target, image.Image, error) {
+	columns := image.Columns(t.Table)
+	cascades := func(rows image.Image) bool { return len(withoutKept(s, t, rows).Cascades()) > 0 }
+	if s.caps.ReturnsImages && t.View == nil && len(t.Table.Triggers) == 0 && len(t.Cascades()) > 0 && !cascades(image.Image{}) {
+		query := s.Matching(t, columns) // without a lock, since raising one may deadlock
+		values, err := s.session.Query(ctx, query.SQL, query.Args...)
+		if err != nil {
+			return t, image.Image{}, err
+		}
+		rows, err := decodeTarget(ctx, s, t, columns, values, 0)
+		if err == nil && !cascades(rows) {
+			rows, err = readMatching(ctx, s, withoutKept(s, t, rows), columns)
+		}
+		if err != nil || !cascades(rows) {
+			return withoutKept(s, t, rows), rows, err
+		}
+	}
+	rows, err := readMatching(ctx, s, t, columns)
+	return t, rows, err
+}
+
+// withoutKept drops the assignments that certainly leave all of the rows as they are.
+func withoutKept(s *step, t plan.Target, rows image.Image) plan.Target {
+	st := *t.Statement
+	st.Set, st.SetTo = nil, nil
+	for i, name := range t.Statement.Set {
+		to := t.Statement.SetTo[i]
+		kept := to.Kind == sqlparse.ValueSame
+		if value := dialect.Plain(s.Given(to)); value != nil {
+			c, _ := t.Table.Column(name)
+			switch stored, err := s.dialect.Stored(c, value); stored.(type) {
+			case string, int32, int64, image.UUID:
+				kept = err == nil && !slices.ContainsFunc(rows.Rows, func(row image.Row) bool {
+					f, _ := row.Field(name)
+					return f.Value != stored
+				})
+			}
+		}
+		if !kept {
+			st.Set, st.SetTo = append(st.Set, name), append(st.SetTo, to)
+		}
+	}
+	t.Statement = &st
+	return t
 }
 
 // readMatching reads and locks the rows of a target that the statement's own clauses choose.

@@ -152,7 +152,7 @@ func readChildren(ctx context.Context, s *step, parent rowSet, key schema.Refere
 		return child, fmt.Errorf("%s: %w", what, err)
 	}
 	s.tx.verify(table, change.Set)
-	rows, err := s.rows.Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))
+	rows, err := s.rows.ForChange(table, change.Set).Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))
 	return rowSet{table, rows, change.Set}, err
 }
 

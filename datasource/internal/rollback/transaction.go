@@ -172,7 +172,11 @@ func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 		return image.Image{}, err
 	}
 	if s.current == nil || tx.written.affects(s) {
-		current, err := tx.Current(ctx, s.table, rowsOf(s.Entry))
+		var updated []string
+		if s.Kind != sqlparse.Insert {
+			updated = s.Assigned()
+		}
+		current, err := tx.ForChange(s.table, updated).Current(ctx, s.table, rowsOf(s.Entry))
 		if err != nil {
 			return current, fmt.Errorf("read the current rows of table %s: %w", s.table.Name, err)
 		}

@@ -14,6 +14,18 @@ import (
 type Reader struct {
 	Dialect dialect.Dialect
 	Session dialect.Session
+	// exclusive is set by ForChange.
+	exclusive bool
+}
+
+// ForChange returns a Reader for rows that are about to be deleted, if updated is nil, or to get new values in these
+// columns. Only if that change conflicts with references to the rows do its locks: on a busy row, such a lock may wait
+// for ever behind the shared locks of foreign keys.
+func (r Reader) ForChange(table *schema.Table, updated []string) Reader {
+	r.exclusive = updated == nil || len(table.Cascades(updated)) > 0 || slices.ContainsFunc(table.References, func(k schema.Reference) bool {
+		return slices.ContainsFunc(k.To, func(to string) bool { return slices.Contains(updated, to) })
+	})
+	return r
 }
 
 // Select reads columns of rows. from is all that follows FROM.
@@ -58,9 +70,13 @@ func (r Reader) inChunks(ctx context.Context, table *schema.Table, columns []sch
 	where func(chunk [][]any) (string, []any),
 ) (image.Image, error) {
 	d, img := r.Dialect, image.Image{Table: table.FullName()}
+	lock := dialect.LockValues
+	if r.exclusive {
+		lock = dialect.LockRow
+	}
 	for chunk := range slices.Chunk(values, d.Capabilities().MaxKeys) {
 		condition, args := where(chunk)
-		part, err := r.Select(ctx, table, columns, table.Quoted(d.ID())+" WHERE "+condition+d.NoLimit()+d.ForUpdate(dialect.LockRow, ""), args)
+		part, err := r.Select(ctx, table, columns, table.Quoted(d.ID())+" WHERE "+condition+d.NoLimit()+d.ForUpdate(lock, ""), args)
 		if err != nil {
 			return image.Image{}, err
 		}

@@ -36,5 +36,5 @@ func (d *Dialect) CountUpdated(ctx context.Context, s dialect.Session, table *sc
 
 func (d *Dialect) RowVersions(ctx context.Context, s dialect.Session, table *schema.Table, keys [][]any) ([][]any, error) {
 	where, args := d.WhereKeys("", table, keys)
-	return s.Query(ctx, "SELECT tableoid::text || ctid::text FROM "+table.Quoted(d.ID())+" WHERE "+where+" FOR UPDATE", args...)
+	return s.Query(ctx, "SELECT tableoid::text || ctid::text FROM "+table.Quoted(d.ID())+" WHERE "+where+d.ForUpdate(dialect.LockValues, ""), args...)
 }
