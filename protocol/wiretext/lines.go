@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
@@ -26,7 +27,7 @@ func (f *Frame) Lines() []string {
 	fmt.Fprintf(&line, " id=%d", f.RequestID)
 	for _, key := range sortedKeys(f.HeadMap) {
 		value := f.HeadMap[key]
-		if key == protocol.HeadToken {
+		if ext.IsSecret(key) {
 			value = "***" // lines are shown and sent to others
 		}
 		fmt.Fprintf(&line, " head.%s=%s", word(key), word(value))

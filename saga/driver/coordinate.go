@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -121,7 +122,7 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 		t.Logger.Info("saga: no coordinator answers; states run without branches", "saga", t.XID, "state", state, "for", branchPause, "error", err)
 		return t.RowID(), nil
 	}
-	if err != nil && strings.Contains(err.Error(), "as many as max-branches allows") { // Seata's protocol has no code for it
+	if ext.CodeOf(err) == ext.CodeMaxBranches {
 		if life != nil && !life.atMaxBranches.Swap(true) {
 			t.Logger.Info("saga: max-branches is reached; further states run without branches", "saga", t.XID, "state", state)
 		}

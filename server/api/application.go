@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/callback"
 	"github.com/qiao-tx/qiao/server/coordinator"
@@ -150,11 +151,11 @@ func (q *request) errorOf(m protocol.Message, head map[string]string) error {
 		return notFound("do not run the try", result.Message)
 	case result.Exception == protocol.ExceptionGlobalTransactionNotActive:
 		return failed(operator.CodeConflict, "do not run the try", result.Message)
-	case head[protocol.HeadRefused] != "":
+	case ext.ParseFailure(head).Final:
 		return failed(operator.CodeRefused, "", result.Message)
 	}
 	q.reply.Set("Retry-After", "1")
-	if head[protocol.HeadBusy] != "" {
+	if ext.ParseFailure(head).Busy.Valid {
 		return failed(operator.CodeTooMany, repeatUnchanged, result.Message)
 	}
 	return failed(operator.CodeUnavailable, repeatUnchanged, result.Message)

@@ -8,13 +8,13 @@ import (
 	"fmt"
 	"math"
 	"net/http"
-	"strconv"
 	"strings"
 	"time"
 	"unicode"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -67,19 +67,19 @@ func (s *Server) begin(ctx context.Context, q *request) (any, error) {
 	}
 	timeout := cmp.Or(t.TimeoutMillis, defaultTimeoutMillis)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%d\n%s\n%s", timeout, t.Name, t.BusinessKey))
-	claim := storage.Claim{
+	record := storage.Claim{
 		Key: q.key, Digest: [8]byte(digest[:]), ExpiresAt: time.Now().Add(s.cfg.Applications.KeyRetention).UnixMilli() + timeout,
 	}
 	m, head, err := s.submit(ctx, q, &protocol.GlobalBegin{Name: t.Name, TimeoutMillis: int32(timeout)},
-		map[string]string{protocol.HeadClaim: claim.String(), protocol.HeadBusinessKey: t.BusinessKey})
+		ext.Begin{Idempotency: record.String(), BusinessKey: t.BusinessKey}.Head())
 	if err != nil {
 		return nil, err
 	}
 	q.xid = m.(*protocol.GlobalBeginResult).XID
-	switch earlier, repeated := storage.ParseClaim(head[protocol.HeadClaim]); {
+	switch earlier, repeated := storage.ParseClaim(ext.ParseBegin(head).Idempotency); {
 	case !repeated:
 		return progressOf(q.xid, protocol.StatusBegin)
-	case earlier.Digest != claim.Digest:
+	case earlier.Digest != record.Digest:
 		return nil, failed(operator.CodeRefused, "repeat that request unchanged, or use a new key",
 			"the idempotency key has begun "+q.xid+" with a different request")
 	}
@@ -95,7 +95,7 @@ func (s *Server) enlist(ctx context.Context, q *request) (any, error) {
 	if err != nil {
 		return nil, bad("correct the branch; the server's setting http.allow lists the URLs that it may have", err.Error())
 	}
-	m, _, err := s.submit(ctx, q, registration, map[string]string{protocol.HeadRequest: hex.EncodeToString(q.key[:])})
+	m, _, err := s.submit(ctx, q, registration, ext.Register{RequestKey: hex.EncodeToString(q.key[:])}.Head())
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (s *Server) commit(ctx context.Context, q *request) (any, error) {
 func (s *Server) rollback(ctx context.Context, q *request) (any, error) {
 	cause := protocol.Truncate(q.body.(*operator.RollbackRequest).Cause, protocol.MaxCause)
 	return s.decide(ctx, q, operator.DecisionRollback, &protocol.GlobalRollback{Global: protocol.Global{XID: q.xid}},
-		map[string]string{protocol.HeadCause: cause})
+		ext.Rollback{Cause: cause}.Head())
 }
 
 // decide succeeds only if the decision is the one that was asked for: many callers look at nothing but the status code.
@@ -118,8 +118,8 @@ func (s *Server) decide(ctx context.Context, q *request, want operator.Decision,
 	if err != nil {
 		return nil, err
 	}
-	status, _ := strconv.Atoi(head[protocol.HeadStatus])
-	p, err := progressOf(q.xid, protocol.GlobalStatus(status))
+	outcome, _ := ext.ParseOutcome(head)
+	p, err := progressOf(q.xid, outcome.Status)
 	if err == nil && p.Decision != want {
 		err = failed(operator.CodeConflict, "the decision is final",
 			fmt.Sprintf("the decision on %s is %s: it is %s", q.xid, p.Decision, p.Status))

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/peers"
 )
@@ -96,14 +96,9 @@ func (a *announcer) answered(conn *rpc.Conn, m protocol.Message, r rpc.Response,
 }
 
 func headOf(rm peers.LocalRM) map[string]string {
-	head := map[string]string{protocol.HeadChannel: strconv.FormatUint(rm.Channel.Number(), 10)}
-	if rm.Address.IsValid() {
-		head[protocol.HeadAddress] = rm.Address.String()
-	}
-	if rm.Unnamed {
-		head[protocol.HeadUnnamed] = ""
-	}
-	return head
+	return ext.Channel{
+		Number: rm.Channel.Number(), Address: rm.Address, Unnamed: rm.Unnamed, Capabilities: rm.Channel.Capabilities() | ext.Listed,
+	}.Head()
 }
 
 // diff notes how a resource manager is now and returns what the far end has to be told of it. From then on the far
@@ -153,7 +148,7 @@ func difference(a, b []string) []string {
 // and does not block.
 func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 	undelivered := noOutcome(r.Message)
-	number, err := channelOf(r.Head)
+	channel, err := ext.ParseChannel(r.Head)
 	if err == nil && undelivered == nil {
 		err = fmt.Errorf("another node sent a message that is not an order: %T", r.Message)
 	}
@@ -172,10 +167,10 @@ func (a *announcer) relayPhaseTwo(conn *rpc.Conn, r rpc.Request) {
 		}
 	}
 	a.mu.Lock()
-	to := a.announced[number]
+	to := a.announced[channel.Number]
 	a.mu.Unlock()
 	if to == nil {
-		reply(undelivered, map[string]string{protocol.HeadUndelivered: "the client has left the node", protocol.HeadGone: ""})
+		reply(undelivered, ext.Undelivered{Reason: "the client has left the node", Gone: true}.Head())
 		return
 	}
 	a.mesh.stats.carried.Add(1)
@@ -195,10 +190,10 @@ func undeliveredHead(err error) map[string]string {
 	if len(why) > maxReason {
 		why = strings.ToValidUTF8(why[:maxReason], "")
 	}
-	return map[string]string{protocol.HeadUndelivered: why}
+	return ext.Undelivered{Reason: why}.Head()
 }
 
-// noOutcome is the body that goes with protocol.HeadUndelivered, or nil for what is no phase-two request.
+// noOutcome is the body that goes with ext.Undelivered, or nil for what is no phase-two request.
 func noOutcome(order protocol.Message) protocol.Message {
 	none := func(o *protocol.BranchOrder) protocol.BranchOutcome {
 		return protocol.BranchOutcome{

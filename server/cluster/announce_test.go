@@ -14,6 +14,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
@@ -94,9 +95,9 @@ func hear(t *rapid.T, there *peers.Registry, known map[uint64]*peers.Channel, rm
 	switch m := m.(type) {
 	case *protocol.RegisterRM:
 		if known[number] == nil {
-			address, err := addressOf(headOf(rm))
+			announced, err := ext.ParseChannel(headOf(rm))
 			require.NoError(t, err)
-			known[number] = there.OpenRemote("here", deaf{}, address)
+			known[number] = there.OpenRemote("here", deaf{}, announced.Address)
 		}
 		_, err := known[number].RegisterRM(&m.Identity, m.ResourceIDs, false)
 		require.NoError(t, err)

@@ -3,11 +3,12 @@ package cluster
 import (
 	"errors"
 	"fmt"
-	"strconv"
+	"net/netip"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/peers"
 )
@@ -34,7 +35,7 @@ type Guest struct {
 
 // IsNode reports whether a registration opens a link.
 func IsNode(head map[string]string) bool {
-	_, ok := head[protocol.HeadNode]
+	_, ok := ext.ParseLink(head)
 	return ok
 }
 
@@ -42,8 +43,9 @@ func IsNode(head map[string]string) bool {
 // A nil Guest is a refusal: the other node goes. Otherwise all further messages are
 // for Guest.Handle, and when the connection has ended, Guest.Close must be called.
 func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
-	from, meant := r.Head[protocol.HeadNode], r.Head[protocol.HeadMeant]
-	if err := m.refuses(from, meant, r.Head[protocol.HeadMember]); err != nil {
+	hello, _ := ext.ParseLink(r.Head)
+	from := hello.Node
+	if err := m.refuses(from, hello.Meant, hello.Member); err != nil {
 		Refuse(conn, r, err)
 		return nil
 	}
@@ -63,10 +65,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		l.wakeUp()
 	}
 	m.cfg.Logger.Debug("another coordinator opened a link", "node", from, "from", conn.RemoteAddr())
-	head := map[string]string{protocol.HeadNode: meant}
-	if m.cfg.ServesHTTP {
-		head[protocol.HeadHTTP] = "1"
-	}
+	head := ext.Link{Node: hello.Meant, Capabilities: ext.Node | ext.CanHTTP.If(m.cfg.ServesHTTP)}.Head()
 	g.reply(r, &protocol.RegisterTMResult{
 		Result: protocol.Result{Code: protocol.ResultSuccess}, Identified: true, Version: protocol.SeataVersion,
 	}, head)
@@ -141,7 +140,11 @@ func (g *Guest) reply(r rpc.Request, m protocol.Message, head map[string]string)
 }
 
 func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
-	c, err := g.channel(r)
+	announced, err := ext.ParseChannel(r.Head)
+	var c *peers.Channel
+	if err == nil {
+		c, err = g.channel(announced.Number, announced.Address)
+	}
 	if err != nil {
 		g.conn.Close(err)
 		return
@@ -149,9 +152,9 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	if c == nil {
 		return // the link has ended
 	}
+	c.SetCapabilities(announced.Capabilities)
 	added, err := c.RegisterRM(&m.Identity, m.ResourceIDs, false)
-	_, unnamed := r.Head[protocol.HeadUnnamed]
-	if unnamed && err == nil {
+	if announced.Unnamed && err == nil {
 		err = c.RegisterUnnamed(&m.Identity)
 	}
 	result := protocol.Result{Code: protocol.ResultSuccess}
@@ -162,21 +165,13 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	for _, resource := range added {
 		g.mesh.cfg.Requests.ResourceUp(resource)
 	}
-	if unnamed && err == nil {
+	if announced.Unnamed && err == nil {
 		g.mesh.cfg.Requests.ApplicationUp(m.ApplicationID)
 	}
 }
 
-// channel finds the channel that r is about, or makes it. It is nil after Close.
-func (g *Guest) channel(r rpc.Request) (*peers.Channel, error) {
-	number, err := channelOf(r.Head)
-	if err != nil {
-		return nil, err
-	}
-	address, err := addressOf(r.Head)
-	if err != nil {
-		return nil, err
-	}
+// channel finds the channel with the number, or makes it. It is nil after Close.
+func (g *Guest) channel(number uint64, address netip.AddrPort) (*peers.Channel, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.channels == nil {
@@ -188,21 +183,21 @@ func (g *Guest) channel(r rpc.Request) (*peers.Channel, error) {
 	if len(g.channels) >= maxRemote {
 		return nil, fmt.Errorf("node %s announces more than %d resource managers", g.node, maxRemote)
 	}
-	c := g.mesh.cfg.Peers.OpenRemote(g.node, &remoteRoute{g, map[string]string{protocol.HeadChannel: strconv.FormatUint(number, 10)}}, address)
+	c := g.mesh.cfg.Peers.OpenRemote(g.node, &remoteRoute{g, ext.Channel{Number: number}.Head()}, address)
 	g.channels[number] = c
 	return c, nil
 }
 
 func (g *Guest) unregister(r rpc.Request, m *protocol.UnregisterRM) {
-	number, err := channelOf(r.Head)
+	announced, err := ext.ParseChannel(r.Head)
 	if err != nil {
 		g.conn.Close(err)
 		return
 	}
 	g.mu.Lock()
-	c := g.channels[number]
+	c := g.channels[announced.Number]
 	if m.ResourceIDs == "" {
-		delete(g.channels, number)
+		delete(g.channels, announced.Number)
 	}
 	g.mu.Unlock()
 	switch {
@@ -228,10 +223,10 @@ func (w *remoteRoute) Go(m protocol.Message, timeout time.Duration, done func(pr
 	g := w.guest
 	g.mesh.stats.relayed.Add(1)
 	g.conn.Ask(m, w.head, timeout, func(r rpc.Response, err error) {
-		if why, ok := r.Head[protocol.HeadUndelivered]; ok && err == nil {
-			err = errors.New(why)
-			if _, gone := r.Head[protocol.HeadGone]; gone {
-				err = fmt.Errorf("%w: %s", peers.ErrEnded, why)
+		if lost, ok := ext.ParseUndelivered(r.Head); ok && err == nil {
+			err = errors.New(lost.Reason)
+			if lost.Gone {
+				err = fmt.Errorf("%w: %s", peers.ErrEnded, lost.Reason)
 			}
 		}
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
@@ -113,24 +114,22 @@ func (l *link) handshake(ctx context.Context, conn *rpc.Conn) error {
 	hello := &protocol.RegisterTM{Identity: protocol.Identity{
 		Version: protocol.SeataVersion, ApplicationID: "qiao", Group: "qiao",
 	}}
-	head := map[string]string{protocol.HeadNode: l.mesh.cfg.Address, protocol.HeadMeant: l.address, protocol.HeadLevel: protocol.Level}
-	if l.name != "" {
-		head[protocol.HeadMember] = l.name
-	}
+	head := ext.Link{Node: l.mesh.cfg.Address, Meant: l.address, Member: l.name, Capabilities: ext.Extended}.Head()
 	r, err := conn.Call(ctx, hello, head)
 	if err != nil {
 		return err
 	}
+	other, _ := ext.ParseLink(r.Head)
 	result, ok := r.Message.(*protocol.RegisterTMResult)
 	switch {
 	case !ok:
 		return fmt.Errorf("a link was answered with %T: is the port another program's?", r.Message)
 	case !result.Identified || result.Code != protocol.ResultSuccess:
 		return fmt.Errorf("it refuses the link: %s", result.Message)
-	case r.Head[protocol.HeadNode] != l.address:
+	case other.Node != l.address:
 		return errors.New("it takes this node for a client: a coordinator of another kind or version has the address")
 	}
-	serves := r.Head[protocol.HeadHTTP] != ""
+	serves := other.Capabilities.Has(ext.CanHTTP)
 	l.servesHTTP.Store(&serves)
 	return nil
 }

@@ -2,14 +2,15 @@ package coordinator
 
 import (
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// claim answers protocol.HeadDelivery.
-func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
+// claim answers an ext.Claim.
+func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, more ext.Claim, reply Replier) {
 	e := &txn.Register{
 		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: "call:" + m.ResourceID, ClientID: from.ClientID,
-		RequestKey: "call:" + head[protocol.HeadRequest], ApplicationData: head[protocol.HeadDelivery],
+		RequestKey: "call:" + more.RequestKey, ApplicationData: more.Delivery,
 	}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		result := &protocol.GlobalLockQueryResult{TxResult: c.head(r, err, protocol.ExceptionLockableCheckFailed)}
@@ -18,6 +19,6 @@ func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, head map[s
 			return
 		}
 		result.Lockable = r.BranchID != 0
-		reply(result, map[string]string{protocol.HeadDelivery: "1"})
+		reply(result, ext.OpClaim.Confirm(nil))
 	})
 }

@@ -43,7 +43,7 @@ type Config struct {
 	// answer that changes nothing is preceded by a Load.
 	Sole bool
 	// Leads: the store is that of one leadership. While it lasts nobody else decides, or sends phase-two requests. The
-	// failures of requests that are worth asking again, here or at another node, carry protocol.HeadAgain.
+	// failures of requests that are worth asking again, here or at another node, carry ext.Failure.Again.
 	Leads bool
 	// Arbiter, on a shared store, forwards a request to the node that keeps the reservations of all nodes. It returns
 	// false, and does nothing, if that is this one. It does not block.

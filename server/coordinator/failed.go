@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
@@ -51,9 +52,9 @@ func UnderWay(qiao bool, m protocol.Message, s protocol.GlobalStatus) (protocol.
 	}
 	switch m.(type) {
 	case *protocol.GlobalCommit:
-		return &protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(s)}, trueStatus(qiao, s)
+		return &protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(s)}, outcomeHead(qiao, ext.Outcome{Status: s})
 	case *protocol.GlobalRollback:
-		return &protocol.GlobalRollbackResult{TxResult: protocol.OK(), Status: s}, trueStatus(qiao, s)
+		return &protocol.GlobalRollbackResult{TxResult: protocol.OK(), Status: s}, outcomeHead(qiao, ext.Outcome{Status: s})
 	}
 	return nil, nil
 }
@@ -69,10 +70,10 @@ func IsRequest(m protocol.Message) bool {
 }
 
 // Repeatable reports whether a request may be asked again when it is not known whether it was carried out: a begin that
-// was leaves a transaction that times out, and a registration is known by its protocol.HeadRequest.
+// was leaves a transaction that times out, and a registration is known by its request key.
 func Repeatable(m protocol.Message, head map[string]string) bool {
 	if _, registers := m.(*protocol.BranchRegister); registers {
-		return head[protocol.HeadRequest] != ""
+		return ext.ParseRegister(head).RequestKey != ""
 	}
 	return IsRequest(m)
 }

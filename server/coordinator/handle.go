@@ -2,15 +2,12 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -53,24 +50,25 @@ func (c *Coordinator) failure(qiao bool, err error) map[string]string {
 		if !qiao {
 			return nil
 		}
-		return map[string]string{protocol.HeadStore: protocol.Unwritten}
+		return ext.Failure{Store: protocol.Unwritten}.Head()
 	case errors.Is(err, storage.ErrUnavailable), errors.Is(err, storage.ErrClosed), errors.Is(err, errStopped):
 		done = protocol.Unwritten
 	}
-	head := make(map[string]string, 2)
+	var f ext.Failure
 	if qiao {
-		head[protocol.HeadStore] = done
+		f.Store = done
 	}
 	if c.cfg.Leads {
-		head[protocol.HeadAgain] = done
+		f.Again = done
 	}
-	return head
+	return f.Head()
 }
 
 // refusal is failure for a request that the machine or the store may have refused for good. Callers over HTTP are told so.
 func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[string]string {
-	if http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)) {
-		return map[string]string{protocol.HeadRefused: "1"}
+	switch {
+	case http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)):
+		return ext.Failure{Final: true}.Head()
 	}
 	return c.failure(qiao, err)
 }
@@ -85,33 +83,33 @@ type Replier func(m protocol.Message, head map[string]string)
 func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]string, reply Replier) bool {
 	switch m := m.(type) {
 	case *protocol.GlobalBegin:
-		c.begin(from, m, head, reply)
+		c.begin(from, m, ext.ParseBegin(head), reply)
 	case *protocol.GlobalCommit:
 		c.commit(from, m, reply)
 	case *protocol.GlobalRollback:
-		c.rollback(from, m, head, reply)
+		c.rollback(from, m, ext.ParseRollback(head), reply)
 	case *protocol.GlobalReport:
-		c.report(from, m, head, reply)
+		c.report(from, m, ext.ParseRollback(head), reply)
 	case *protocol.GlobalStatusRequest:
 		c.query(func(ctx context.Context) { c.globalStatus(ctx, from.Qiao, m, reply) })
 	case *protocol.BranchRegister:
-		c.register(from, m, head, reply)
+		c.register(from, m, ext.ParseRegister(head), reply)
 	case *protocol.BranchReport:
 		c.reportBranch(from, m, reply)
 	case *protocol.GlobalLockQuery:
-		switch {
-		case head[protocol.HeadSharing] != "":
+		switch ext.OpOf(head) {
+		case ext.OpAskSharing:
 			c.sharingQuery(reply)
-		case head[protocol.HeadDelivery] != "":
-			c.claim(from, m, head, reply)
-		case head[protocol.HeadRelease] != "":
+		case ext.OpClaim:
+			c.claim(from, m, ext.ParseClaim(head), reply)
+		case ext.OpRelease:
 			c.release(from, m.XID, head, reply)
-		case head[protocol.HeadReserve] != "":
+		case ext.OpReserve:
 			c.reserve(from, m, head, reply)
-		case head[protocol.HeadTables] != "":
+		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
-		default:
-			c.query(func(context.Context) { c.lockQuery(from.Qiao, m, head, reply) })
+		case ext.OpCheckRows:
+			c.query(func(context.Context) { c.lockQuery(from.Qiao, m, ext.ParseCheckRows(head), reply) })
 		}
 	default:
 		return false
@@ -119,21 +117,21 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 	return true
 }
 
-func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, head map[string]string, reply Replier) {
+func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin, reply Replier) {
 	if c.draining.Load() {
 		head := c.failure(from.Qiao, errStopped)
 		if from.Qiao && !c.cfg.Leads { // else the client may be connected to a node that stays
-			head[protocol.HeadLeaving] = "1"
+			head = ext.Failure{Store: protocol.Unwritten, Leaving: true}.Head()
 		}
 		reply(&protocol.GlobalBeginResult{TxResult: protocol.Failure(protocol.ExceptionBeginFailed,
 			"this coordinator is shutting down and begins no new transactions; ask another node")}, head)
 		return
 	}
 	id := c.ids.next()
-	key := protocol.Truncate(head[protocol.HeadBusinessKey], protocol.MaxBusinessKey)
+	key := protocol.Truncate(more.BusinessKey, protocol.MaxBusinessKey)
 	var labels storage.Labels
 	if from.overHTTP() {
-		labels = labels.With(storage.LabelClaim, head[protocol.HeadClaim])
+		labels = labels.With(storage.LabelClaim, more.Idempotency)
 	}
 	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
@@ -157,7 +155,7 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	c.stats.begins.add(c.cfg.Clock().Sub(b.asked))
 	if taken, ok := errors.AsType[*storage.Claimed](err); ok {
 		b.reply(&protocol.GlobalBeginResult{TxResult: protocol.OK(), XID: taken.Earlier.XID},
-			map[string]string{protocol.HeadClaim: taken.Earlier.String()})
+			ext.Begin{Idempotency: taken.Earlier.String()}.Head())
 		return
 	}
 	result := &protocol.GlobalBeginResult{TxResult: c.head(r, err, protocol.ExceptionBeginFailed)}
@@ -178,21 +176,15 @@ func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, reply Replie
 				c.refusal(qiao, http, r, err))
 			return
 		}
-		head := trueStatus(qiao, r.Status)
-		if qiao && r.Status == protocol.StatusFinished && c.queue != nil {
-			head[protocol.HeadNever] = "1"
-		}
+		head := outcomeHead(qiao, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
 		reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)
 	})
 }
 
-func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, head map[string]string, reply Replier) {
+func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext.Rollback, reply Replier) {
 	qiao, http := from.Qiao, from.overHTTP()
-	var refused map[string]string
-	if qiao {
-		refused = c.locks.refusal(m.XID)
-	}
-	e := txn.Rollback{Only: from.decides(), Late: head[protocol.HeadLate] != "", Cause: head[protocol.HeadCause]}
+	refused := c.locks.refusal(m.XID)
+	e := txn.Rollback{Only: from.decides(), Late: more.Late, Cause: more.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		result := &protocol.GlobalRollbackResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}
 		if err != nil || r.Refused != nil {
@@ -201,15 +193,13 @@ func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, head map
 			reply(result, c.refusal(qiao, http, r, err))
 			return
 		}
-		head := trueStatus(qiao, r.Status)
-		maps.Copy(head, refused)
-		reply(result, head)
+		reply(result, outcomeHead(qiao, ext.Outcome{Status: r.Status, Conflict: refused}))
 	})
 }
 
-func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, head map[string]string, reply Replier) {
+func (c *Coordinator) report(from Caller, m *protocol.GlobalReport, more ext.Rollback, reply Replier) {
 	qiao := from.Qiao
-	e := txn.SagaReport{Status: m.Status, Only: from.decides(), Cause: head[protocol.HeadCause]}
+	e := txn.SagaReport{Status: m.Status, Only: from.decides(), Cause: more.Cause}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		reply(&protocol.GlobalReportResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: compatibleStatus(qiao, r.Status)}, c.failure(qiao, err))
 	})
@@ -236,14 +226,14 @@ type registration struct {
 	reply Replier
 }
 
-func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, head map[string]string, reply Replier) {
+func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
 	r := &registration{
-		lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, head),
+		lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait),
 		m:           m, qiao: from.Qiao, reply: reply,
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
-			LockKey: m.LockKey, ApplicationData: m.ApplicationData, RequestKey: head[protocol.HeadRequest],
-			Shared: c.sharedPrefix(m.LockKey, head),
+			LockKey: m.LockKey, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
+			Shared: c.sharedPrefix(m.LockKey, more.Shared),
 		},
 	}
 	r.asker = r
@@ -340,8 +330,8 @@ type lockQuestion struct {
 	reply   Replier
 }
 
-func (c *Coordinator) lockQuery(qiao bool, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
-	q := &lockQuestion{lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, head), qiao: qiao, reply: reply}
+func (c *Coordinator) lockQuery(qiao bool, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
+	q := &lockQuestion{lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait), qiao: qiao, reply: reply}
 	q.asker = q
 	q.start(false)
 }
@@ -378,22 +368,15 @@ func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 
 // tableQuery reports whether other transactions hold any row of the tables that the lock key names.
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
-	var tables []string
-	for group := range strings.SplitSeq(m.LockKey, ";") {
-		if table, _, named := strings.Cut(group, ":"); named {
-			tables = append(tables, table)
-		}
-	}
-	err := storage.CheckTables(ctx, c.cfg.Store, m.XID, m.ResourceID, tables)
+	err := storage.CheckTables(ctx, c.cfg.Store, m.XID, m.ResourceID, ext.ParseCheckTables(m.LockKey).Tables)
 	var held *storage.LockHeld
 	if errors.As(err, &held) {
-		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()},
-			map[string]string{protocol.HeadTables: "1", protocol.HeadHolder: held.Holder.XID})
+		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(holder(true, held, "")))
 		return
 	}
 	head := c.failure(true, err)
 	if err == nil {
-		head = map[string]string{protocol.HeadTables: "1"}
+		head = ext.OpCheckTables.Confirm(nil)
 	}
 	reply(&protocol.GlobalLockQueryResult{
 		TxResult: c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
@@ -427,31 +410,16 @@ func (r *registration) conflict(held *storage.LockHeld, deadlock string) protoco
 	return protocol.Failure(code, fmt.Sprintf("global lock acquire failed, xid = %s: %s", r.XID, conflictText(held)))
 }
 
-// failsFast reads the hint of a client that keeps local locks while it waits:
-// the holder's rollback may need them (org.apache.seata.server.transaction.at.ATCore).
-func failsFast(applicationData string) bool {
-	if !strings.Contains(applicationData, protocol.DataAutoCommit) {
-		return false
-	}
-	var hint map[string]any
-	err := json.Unmarshal([]byte(applicationData), &hint)
-	return err == nil && hint[protocol.DataAutoCommit] == false
-}
-
 func holder(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {
 	if !qiao {
 		return nil
 	}
-	head := map[string]string{protocol.HeadHolder: held.Holder.XID}
-	if deadlock != "" {
-		head[protocol.HeadDeadlock] = deadlock
-	}
-	return head
+	return ext.Conflict{Holder: held.Holder.XID, Deadlock: deadlock}.Head()
 }
 
-func trueStatus(qiao bool, s protocol.GlobalStatus) map[string]string {
+func outcomeHead(qiao bool, o ext.Outcome) map[string]string {
 	if !qiao {
 		return nil
 	}
-	return map[string]string{protocol.HeadStatus: strconv.Itoa(int(s))}
+	return o.Head()
 }

@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/deadlock"
 	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -50,8 +50,8 @@ type lockWaits struct {
 // refusal is a lock that a transaction did not get. It is kept until the transaction asks for
 // another, or is decided: whoever does that may be another process than the one that asked.
 type refusal struct {
-	holder, conflict, deadlock string
-	at                         int64 // Unix milliseconds
+	ext.Conflict
+	at int64 // Unix milliseconds
 }
 
 // refusalTTL bounds that time, for transactions that are decided elsewhere.
@@ -87,16 +87,12 @@ type lockRequester interface {
 // sharesStore reports whether other nodes take and release locks, too.
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
-// lockRequest reads protocol.HeadWait. On a shared store no request is kept: the caller asks again.
-func (c *Coordinator) lockRequest(x, resource, lockKey, applicationData string, head map[string]string) lockRequest {
-	r := lockRequest{c: c, resource: resource, lockKey: lockKey, polls: true, holds: failsFast(applicationData)}
+// lockRequest prepares a request that may wait. On a shared store no request is kept: the caller asks again.
+func (c *Coordinator) lockRequest(x, resource, lockKey, applicationData string, wait ext.Millis) lockRequest {
+	r := lockRequest{c: c, resource: resource, lockKey: lockKey, holds: ext.HoldsLocks(applicationData)}
 	r.XID = x
-	if wait := head[protocol.HeadWait]; wait != "" {
-		millis, err := strconv.ParseInt(wait, 10, 32)
-		r.polls = err != nil || millis > 0 && c.sharesStore()
-		if !r.polls {
-			r.waitFor(millis)
-		}
+	if r.polls = !wait.Valid || wait.N > 0 && c.sharesStore(); !r.polls {
+		r.waitFor(wait.N)
 	}
 	r.Urgent = r.holds || r.polls || c.sharesStore() // a caller that cannot queue would starve
 	return r
@@ -194,7 +190,7 @@ func (r *lockRequest) conflictAndUnlock(held *storage.LockHeld) {
 			l.blockers.refused(held, now)
 			l.hot.add(held.Key, r.Since, now)
 		}
-		l.noteRefusal(r.XID, refusal{held.Holder.XID, conflictText(held), cycle, now})
+		l.noteRefusal(r.XID, refusal{conflictOf(held, cycle), now})
 	case r.queued:
 		next = l.queue.Refused(&r.Waiter, held.Holder.XID)
 		if x := held.Holder.XID; txn.RollingBack(held.Holder.Status) && l.rollbacks[x] == 0 {
@@ -301,22 +297,14 @@ func (w *lockWaits) unlock() {
 	w.mu.Unlock()
 }
 
-// refusal is the head map that tells which lock a transaction did not get, nil if it got all.
-func (w *lockWaits) refusal(x string) map[string]string {
+// refusal tells which lock a transaction did not get. It is zero if it got all.
+func (w *lockWaits) refusal(x string) ext.Conflict {
 	if w.refused.Load() == 0 {
-		return nil
+		return ext.Conflict{}
 	}
 	w.mu.Lock()
-	r, found := w.refusals[x]
-	w.mu.Unlock()
-	if !found {
-		return nil
-	}
-	head := map[string]string{protocol.HeadHolder: r.holder, protocol.HeadConflict: r.conflict}
-	if r.deadlock != "" {
-		head[protocol.HeadDeadlock] = r.deadlock
-	}
-	return head
+	defer w.mu.Unlock()
+	return w.refusals[x].Conflict
 }
 
 // waits remembers that a transaction waits for a lock of another, if its caller does. It

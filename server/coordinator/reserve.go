@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -37,17 +37,11 @@ type reservation struct {
 	reply Replier
 }
 
-// forwarded reports whether a request comes from another node.
-func forwarded(head map[string]string) bool {
-	_, is := head[protocol.HeadClient]
-	return is
-}
-
 func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
 	c.locks.reservedAt.Store(c.nowMillis())
 	switch {
 	case !c.sharesStore() || c.cfg.Arbiter == nil:
-	case !forwarded(head):
+	case !ext.IsForwarded(head):
 		if c.reserveAtArbiter(from, m, head, reply) {
 			return
 		}
@@ -55,35 +49,33 @@ func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map
 		reply(Elsewhere(m, errStopped.Error()), nil)
 		return
 	}
-	c.reserveHere(from, m, head, reply)
+	c.reserveHere(from, m, ext.ParseReserve(head), reply)
 }
 
 func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) bool {
 	return c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
 		result, _ := answer.(*protocol.GlobalLockQueryResult)
-		conflict := got[protocol.HeadConflict]
-		if err != nil || result == nil || !result.Lockable && conflict == "" { // it is gone, or an older version
-			c.reserveHere(from, m, head, reply)
+		conflict := ext.ParseConflict(got)
+		if err != nil || result == nil || !result.Lockable && conflict.Message == "" { // it is gone, or an older version
+			c.reserveHere(from, m, ext.ParseReserve(head), reply)
 			return
 		}
-		if conflict != "" { // for the rollback, which comes to this node
+		if conflict.Message != "" { // for the rollback, which comes to this node
 			c.locks.mu.Lock()
-			c.locks.noteRefusal(m.XID, refusal{got[protocol.HeadHolder], conflict, got[protocol.HeadDeadlock], c.nowMillis()})
+			c.locks.noteRefusal(m.XID, refusal{conflict, c.nowMillis()})
 			c.locks.unlock()
 		}
 		reply(answer, got)
 	})
 }
 
-func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
+func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more ext.Reserve, reply Replier) {
 	r := &reservation{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey}, m: m, reply: reply}
-	r.Holder, r.Client, r.HoldsOthers = head[protocol.HeadReserve], from.ClientID, failsFast(m.ApplicationData)
+	r.Holder, r.Client, r.HoldsOthers = more.Holder, from.ClientID, ext.HoldsLocks(m.ApplicationData)
 	r.XID = cmp.Or(m.XID, r.Holder) // outside of a global transaction, the local one stands for it
-	if millis, err := strconv.ParseInt(head[protocol.HeadWait], 10, 32); err == nil {
-		r.waitFor(millis)
-	}
+	r.waitFor(more.Wait.N)
 	r.asker = r
-	r.share(c.sharedPrefix(m.LockKey, head))
+	r.share(c.sharedPrefix(m.LockKey, more.Shared))
 	r.start(true)
 }
 
@@ -114,9 +106,11 @@ func (r *reservation) check(ctx context.Context) {
 
 func (r *reservation) refuse(held *storage.LockHeld, deadlock string) {
 	r.c.stats.conflicts.Add(1)
-	head := holder(true, held, deadlock)
-	head[protocol.HeadConflict] = conflictText(held)
-	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, head)
+	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, conflictOf(held, deadlock).Head())
+}
+
+func conflictOf(held *storage.LockHeld, deadlock string) ext.Conflict {
+	return ext.Conflict{Holder: held.Holder.XID, Message: conflictText(held), Deadlock: deadlock}
 }
 
 // reservedBy is the conflict with a transaction that is ahead in the queue. It names no branch.
@@ -131,12 +125,12 @@ func conflictText(held *storage.LockHeld) string {
 	return held.Error()
 }
 
-// release handles protocol.HeadRelease.
+// release handles an ext.Release.
 func (c *Coordinator) release(from Caller, x string, head map[string]string, reply Replier) {
-	l, what, holder := &c.locks, head[protocol.HeadRelease], head[protocol.HeadReserve]
-	switch what {
+	l, release := &c.locks, ext.ParseRelease(head)
+	switch release.Scope {
 	case protocol.ReleaseHolder:
-		l.releaseHolder(x, holder)
+		l.releaseHolder(x, release.Holder)
 	case protocol.ReleaseTransaction:
 		l.released(x)
 	case protocol.ReleaseConnection:
@@ -146,8 +140,8 @@ func (c *Coordinator) release(from Caller, x string, head map[string]string, rep
 		l.unlock()
 		try(next)
 	}
-	if !forwarded(head) {
-		c.tellArbiter(from, x, what, holder)
+	if !ext.IsForwarded(head) {
+		c.tellArbiter(from, x, release.Scope, release.Holder)
 	}
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
 }
@@ -176,7 +170,7 @@ func (w *lockWaits) releaseHolder(x, holder string) {
 // tellArbiter passes a release on. If that is lost, the lease or recheckLocks makes up for it.
 func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
 	if c.sharesStore() && c.cfg.Arbiter != nil && c.locks.reserving() {
-		head := map[string]string{protocol.HeadRelease: what, protocol.HeadReserve: holder}
+		head := ext.Release{Scope: what, Holder: holder}.Head()
 		c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: x}, head, func(protocol.Message, map[string]string, error) {})
 	}
 }

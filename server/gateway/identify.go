@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/loopback"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/credentials"
@@ -46,7 +47,7 @@ func (s *session) identify(r rpc.Request, who *protocol.Identity) error {
 		return nil
 	}
 	p := credentials.Proof{
-		Application: who.ApplicationID, Group: who.Group, Certificate: s.certificate, Token: r.Head[protocol.HeadToken], Signature: who.ExtraData,
+		Application: who.ApplicationID, Group: who.Group, Certificate: s.certificate, Token: ext.ParseHello(r.Head).Token, Signature: who.ExtraData,
 		Addresses: s.server.ownNames(s.from), Proxied: s.server.proxied(s.from), DistrustProxy: s.server.cfg.DistrustLoopback, At: time.Now(),
 	}
 	if s.relayed {

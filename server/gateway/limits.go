@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"strconv"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/peers"
 )
@@ -141,7 +141,7 @@ func busy(qiao bool, m protocol.Message, why string, reply coordinator.Replier) 
 	}
 	var head map[string]string
 	if qiao {
-		head = map[string]string{protocol.HeadBusy: strconv.FormatInt(busyFor.Milliseconds(), 10)}
+		head = ext.Failure{Busy: ext.MillisOf(busyFor)}.Head()
 	}
 	reply(answer, head)
 	return true

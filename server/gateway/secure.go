@@ -210,11 +210,7 @@ func rejectSeata(nc net.Conn, why error) {
 			c.Close(why)
 			return
 		}
-		var head map[string]string
-		if isQiao(r) { // registrations have room for a reason only in the newest frames
-			head = map[string]string{protocol.HeadReason: why.Error()}
-		}
-		if err := c.Reply(r, answer, head); err != nil {
+		if err := c.Reply(r, answer, welcome(r, 0, why.Error())); err != nil {
 			c.Close(err)
 		}
 	}})

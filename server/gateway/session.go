@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/coordinator"
@@ -104,7 +105,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	} else if action, ok := actionOfConsumer(id, m); ok { // with credentials, no application may have another's actions ended
 		from.ClientID = s.channel.Provider(action)
 	}
-	if _, query := m.(*protocol.GlobalLockQuery); query && head[protocol.HeadReserve] != "" {
+	if _, query := m.(*protocol.GlobalLockQuery); query && ext.OpOf(head) == ext.OpReserve {
 		s.reserver = from.ClientID
 	}
 	return s.server.request(from, m, head, reply, id)
@@ -114,7 +115,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 func (s *session) endReservations() {
 	if s.reserver != "" {
 		s.server.handle(coordinator.Caller{ClientID: s.reserver, Qiao: true}, &protocol.GlobalLockQuery{},
-			map[string]string{protocol.HeadRelease: protocol.ReleaseConnection}, func(protocol.Message, map[string]string) {})
+			ext.Release{Scope: protocol.ReleaseConnection}.Head(), func(protocol.Message, map[string]string) {})
 	}
 }
 
@@ -144,12 +145,12 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	if s.turnAway() {
 		return
 	}
-	qiao := isQiao(r)
 	if err := s.identify(r, &m.Identity); err != nil {
 		s.logRefusal(&m.Identity, err)
-		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, refusedHead(qiao, err))
+		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
 		return
 	}
+	qiao := ext.ParseHello(r.Head).Capabilities.Has(ext.Extended)
 	if err := s.channel.RegisterTM(&m.Identity, qiao); err != nil {
 		return // the connection has ended
 	}
@@ -162,13 +163,8 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	}
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
-	head := levelHead(qiao)
-	if qiao {
-		head[protocol.HeadReserve] = "1"
-		if cfg := &s.server.cfg; cfg.Mesh != nil && cfg.Store == nil { // other nodes, and no log among them
-			head[protocol.HeadReserve] = protocol.ReserveFirst
-		}
-	}
+	sharedStore := s.server.cfg.Mesh != nil && s.server.cfg.Store == nil // other nodes, and no log among them
+	head := welcome(r, ext.Node|ext.ReserveFirst.If(sharedStore), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
 	if unnamed {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)
@@ -210,29 +206,30 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if s.turnAway() {
 		return
 	}
-	qiao := isQiao(r)
 	if err := s.identify(r, &m.Identity); err != nil {
 		s.logRefusal(&m.Identity, err)
-		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, refusedHead(qiao, err))
+		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
 		return
 	}
-	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, qiao)
+	hello := ext.ParseHello(r.Head)
+	s.channel.SetCapabilities(hello.Capabilities)
+	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, hello.Capabilities.Has(ext.Extended))
 	switch {
 	case errors.Is(err, peers.ErrEnded):
 		return
 	case err != nil:
 		s.server.cfg.Logger.Warn("refused to register a resource manager", "client", s.conn.RemoteAddr(),
 			"application", m.ApplicationID, "error", err)
-		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, levelHead(qiao))
+		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 		return
 	}
-	s.channel.Locate(m.ResourceIDs, r.Head[protocol.HeadDatabases])
+	s.channel.Locate(m.ResourceIDs, hello.Databases)
 	// Phase-two requests go out as the client last introduced itself: whatever it is configured for, that it
 	// understands. (Java's server sends them in the server's own codec, which a client that allows another one alone
 	// drops.)
 	s.conn.SpeakAs(r)
 	s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
-	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, levelHead(qiao))
+	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 	for _, resource := range added {
 		s.server.cfg.Coordinator.ResourceUp(resource)
 	}
@@ -264,27 +261,15 @@ func (s *session) prove(id *peers.Identity, m protocol.Message) {
 func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 	s.channel.Unregister(m.ResourceIDs)
 	s.logRegistration("a resource manager withdrew resources", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
-	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, levelHead(isQiao(r)))
+	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 }
 
-func isQiao(r rpc.Request) bool {
-	_, ok := r.Head[protocol.HeadLevel]
-	return ok
-}
-
-func levelHead(qiao bool) map[string]string {
-	if !qiao {
+// welcome is the head map of the answer to a registration. Seata's clients get none.
+func welcome(r rpc.Request, can ext.Capabilities, refusal string) map[string]string {
+	if !ext.ParseHello(r.Head).Capabilities.Has(ext.Extended) {
 		return nil
 	}
-	return map[string]string{protocol.HeadLevel: protocol.Level}
-}
-
-// refusedHead has the reason of a refusal, for which the registrations of most versions have no room.
-func refusedHead(qiao bool, why error) map[string]string {
-	if !qiao {
-		return nil
-	}
-	return map[string]string{protocol.HeadLevel: protocol.Level, protocol.HeadReason: why.Error()}
+	return ext.Welcome{Capabilities: can, Reason: refusal}.Head()
 }
 
 func succeeded() protocol.Result { return protocol.Result{Code: protocol.ResultSuccess} }

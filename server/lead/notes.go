@@ -5,10 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -22,12 +22,6 @@ type swapRequest struct {
 	storage.Note
 	Old string
 }
-
-// Answers to it.
-const (
-	swapped = "done"
-	moved   = "moved"
-)
 
 const swapTimeout = 5 * time.Second
 
@@ -45,7 +39,7 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 		return fmt.Errorf("encode a note: %w", err)
 	}
 	answered := make(chan error, 1)
-	r.cfg.Forward(leader, coordinator.Caller{}, &protocol.BranchRegister{ApplicationData: string(text)}, map[string]string{protocol.HeadNote: "1"},
+	r.cfg.Forward(leader, coordinator.Caller{}, &protocol.BranchRegister{ApplicationData: string(text)}, ext.Note{State: ext.NoteAsked}.Head(),
 		func(_ protocol.Message, head map[string]string, err error) { answered <- r.swapped(leader, head, err) })
 	select {
 	case err := <-answered:
@@ -57,21 +51,21 @@ func (r *Router) SwapNote(ctx context.Context, old string, n storage.Note) error
 
 // swapped reads the leader's answer.
 func (r *Router) swapped(leader string, head map[string]string, err error) error {
-	answer := head[protocol.HeadNote]
+	answer := ext.ParseNote(head)
 	switch {
 	case err != nil && r.cfg.Unsent(err):
 		return fmt.Errorf("%w: the leader of the cluster cannot be reached: %w", storage.ErrUnavailable, err)
 	case err != nil:
 		return fmt.Errorf("%w: the leader of the cluster did not answer: %w", storage.ErrUnknown, err)
-	case answer == swapped:
+	case answer.State == ext.NoteDone:
 		return nil
-	case answer == moved:
+	case answer.State == ext.NoteMoved:
 		return storage.ErrMoved
-	case strings.Contains(answer, storage.ErrUnknown.Error()):
-		return fmt.Errorf("%w: node %s: %s", storage.ErrUnknown, leader, answer)
-	case answer != "":
-		return fmt.Errorf("%w: node %s: %s", storage.ErrUnavailable, leader, answer)
-	case head[protocol.HeadAgain] != "":
+	case answer.Store == protocol.MaybeWritten:
+		return fmt.Errorf("%w: node %s: %s", storage.ErrUnknown, leader, answer.State)
+	case answer.State != "":
+		return fmt.Errorf("%w: node %s: %s", storage.ErrUnavailable, leader, answer.State)
+	case ext.ParseFailure(head).Again != "":
 		return fmt.Errorf("%w: the cluster has just changed its leader", storage.ErrUnavailable)
 	}
 	return fmt.Errorf("%w: the leader is of a version without accounts: upgrade all nodes of the cluster first", storage.ErrUnavailable)
@@ -86,12 +80,14 @@ func swap(c *coordinator.Coordinator, text string, reply coordinator.Replier) {
 	if err == nil {
 		err = c.SwapNote(ctx, s.Old, s.Note)
 	}
-	answer := swapped
+	answer := ext.Note{State: ext.NoteDone}
 	switch {
 	case errors.Is(err, storage.ErrMoved):
-		answer = moved
+		answer.State = ext.NoteMoved
+	case errors.Is(err, storage.ErrUnknown):
+		answer = ext.Note{State: err.Error(), Store: protocol.MaybeWritten}
 	case err != nil:
-		answer = err.Error()
+		answer = ext.Note{State: err.Error(), Store: protocol.Unwritten}
 	}
-	reply(&protocol.BranchRegisterResult{TxResult: protocol.OK()}, map[string]string{protocol.HeadNote: answer})
+	reply(&protocol.BranchRegisterResult{TxResult: protocol.OK()}, answer.Head())
 }

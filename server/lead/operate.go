@@ -8,15 +8,13 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// An operator's action goes to the leader as a query for the transaction's status, with the action in its head map. The
-// answer's head map has the outcome. A leader of an earlier version answers the query alone, and does nothing.
-
-// operation is an action as one node sends it to another.
+// operation is an action as one node sends it to another: see ext.Operate.
 type operation struct {
 	operator.Action
 	From string `json:"from"`
@@ -43,7 +41,7 @@ func (r *Router) Operate(ctx context.Context, x string, a operator.Action, from 
 	}
 	answered := make(chan error, 1)
 	question := &protocol.GlobalStatusRequest{Global: protocol.Global{XID: x}}
-	r.cfg.Forward(leader, coordinator.Caller{}, question, map[string]string{protocol.HeadOperate: string(text)},
+	r.cfg.Forward(leader, coordinator.Caller{}, question, ext.Operate{JSON: string(text)}.Head(),
 		func(_ protocol.Message, head map[string]string, err error) { answered <- r.operated(leader, head, err) })
 	select {
 	case err := <-answered:
@@ -61,17 +59,17 @@ func (r *Router) operated(leader string, head map[string]string, err error) erro
 	case err != nil:
 		return failure("the leader did not answer: "+err.Error(), "look at the transaction: the action may have been carried out")
 	}
-	text, understood := head[protocol.HeadOperate]
+	answer, understood := ext.ParseOperate(head)
 	switch {
-	case !understood && head[protocol.HeadAgain] != "":
+	case !understood && ext.ParseFailure(head).Again != "":
 		return failure("the cluster has just changed its leader, so nothing was done", "try again")
 	case !understood:
 		return failure("the leader is of a version without operators' actions, so nothing was done", "upgrade all nodes of the cluster first")
-	case text == "":
+	case answer.JSON == "":
 		return nil
 	}
 	var e operator.Error
-	if err := json.Unmarshal([]byte(text), &e); err != nil {
+	if err := json.Unmarshal([]byte(answer.JSON), &e); err != nil {
 		return fmt.Errorf("read the answer of node %s: %w", leader, err)
 	}
 	return &e
@@ -93,7 +91,7 @@ func operate(c *coordinator.Coordinator, x, text string, reply coordinator.Repli
 			encoded, _ := json.Marshal(e) // it has only texts
 			answer = string(encoded)
 		}
-		reply(&protocol.GlobalStatusResult{TxResult: protocol.OK()}, map[string]string{protocol.HeadOperate: answer})
+		reply(&protocol.GlobalStatusResult{TxResult: protocol.OK()}, ext.Operate{JSON: answer}.Head())
 	}
 	var o operation
 	if err := json.Unmarshal([]byte(text), &o); err != nil {

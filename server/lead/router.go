@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -136,15 +137,13 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	if stage == parted {
 		var head map[string]string
 		if _, begins := m.(*protocol.GlobalBegin); begins && from.Qiao {
-			head = map[string]string{protocol.HeadLeaving: "1"}
+			head = ext.Failure{Leaving: true}.Head()
 		}
 		reply(coordinator.Elsewhere(m, "this node of the cluster is shutting down; ask another one"), head)
 		return true
 	}
 	r.pending[stage].Add(1)
-	// Only nodes tell the leader these, for people whose roles they have checked.
-	delete(head, protocol.HeadOperate)
-	delete(head, protocol.HeadNote)
+	ext.StripRequest(head)
 	r.route(&request{from: from, m: m, head: head, reply: reply, stage: stage})
 	return true
 }
@@ -258,21 +257,14 @@ func (r *Router) abandonStale() {
 // answered passes an answer on, unless it says that the leader is one no more and
 // the request may be asked again.
 func (r *Router) answered(q *request, m protocol.Message, head map[string]string) {
-	again := head[protocol.HeadAgain]
+	again := ext.ParseFailure(head).Again
 	q.doubtful = q.doubtful || again != "" && again != protocol.Unwritten
 	if again == protocol.Unwritten || again != "" && coordinator.Repeatable(q.m, q.head) {
 		refusal, _ := protocol.ResultOf(m)
 		r.wait(q, errors.New(refusal.Message))
 		return
 	}
-	delete(head, protocol.HeadAgain)
-	if q.doubtful { // an earlier leader may have done what this one has forgotten
-		delete(head, protocol.HeadNever)
-	}
-	if len(head) == 0 {
-		head = nil
-	}
-	r.finish(q, m, head)
+	r.finish(q, m, ext.StripAnswer(head, q.doubtful))
 }
 
 // lost is for a request that the leader may have carried out, and did not answer.
@@ -316,7 +308,7 @@ func (q *request) unknownOutcomeHead() map[string]string {
 	if !q.doubtful || !q.from.Qiao {
 		return nil
 	}
-	return map[string]string{protocol.HeadStore: protocol.MaybeWritten}
+	return ext.Failure{Store: protocol.MaybeWritten}.Head()
 }
 
 func (r *Router) finish(q *request, m protocol.Message, head map[string]string) {
@@ -429,11 +421,12 @@ type Here struct{ router *Router }
 // Handle carries out a request if this node leads; see coordinator.Coordinator.
 func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
 	if c := h.router.local.Load(); c != nil {
-		if about, asks := m.(*protocol.GlobalStatusRequest); asks && head[protocol.HeadOperate] != "" {
-			operate(c, about.XID, head[protocol.HeadOperate], reply)
+		action, _ := ext.ParseOperate(head)
+		if about, asks := m.(*protocol.GlobalStatusRequest); asks && action.JSON != "" {
+			operate(c, about.XID, action.JSON, reply)
 			return true
 		}
-		if carries, is := m.(*protocol.BranchRegister); is && head[protocol.HeadNote] != "" {
+		if carries, is := m.(*protocol.BranchRegister); is && ext.ParseNote(head).State != "" {
 			go swap(c, carries.ApplicationData, reply) // which ends by swapTimeout
 			return true
 		}
@@ -443,7 +436,7 @@ func (h Here) Handle(from coordinator.Caller, m protocol.Message, head map[strin
 	if answer == nil {
 		return false
 	}
-	reply(answer, map[string]string{protocol.HeadAgain: protocol.Unwritten})
+	reply(answer, ext.Failure{Again: protocol.Unwritten}.Head())
 	return true
 }
 

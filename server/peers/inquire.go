@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // inquiryTimeout is how long an operator's query waits for a client.
@@ -59,7 +60,7 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 func (c *Channel) inquire(q inquiry.Request, reports chan<- inquiry.Report) {
 	who := c.Identity()
 	unable := inquiry.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
-	if c.node == "" && !who.Qiao || c.noInquiries.Load() { // other nodes do not say whose their clients are
+	if !c.Capabilities().Has(ext.CanInquire) || c.noInquiries.Load() {
 		reports <- unable
 		return
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
@@ -21,6 +22,7 @@ func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 			}
 			return report.Answer(m), nil
 		}}, netip.MustParseAddrPort(address))
+		c.SetCapabilities(ext.Client.If(qiao))
 		_, err := c.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: "shop"}, "pay", qiao)
 		require.NoError(t, err)
 		return c

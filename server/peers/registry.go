@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // Conn is what this package needs of a connection.
@@ -124,7 +125,9 @@ type Channel struct {
 	identity atomic.Pointer[Identity]
 	// failing: there are failures.
 	failing atomic.Bool
-	// noInquiries: the client has not understood an inquiry.
+	// capabilities is an ext.Capabilities.
+	capabilities atomic.Uint32
+	// noInquiries: the client, which has sent no list of capabilities, has not understood an inquiry.
 	noInquiries atomic.Bool
 
 	// Under registry.mu.
@@ -188,6 +191,12 @@ func (c *Channel) Order(order protocol.Message, timeout time.Duration, done func
 
 // Identity returns what the channel registered as, or nil before it has.
 func (c *Channel) Identity() *Identity { return c.identity.Load() }
+
+// SetCapabilities records what a resource manager supports. Call it before RegisterRM.
+func (c *Channel) SetCapabilities(can ext.Capabilities) { c.capabilities.Store(uint32(can)) }
+
+// Capabilities returns what the resource manager supports, whichever node it is connected to.
+func (c *Channel) Capabilities() ext.Capabilities { return ext.Capabilities(c.capabilities.Load()) }
 
 // RegisterTM registers the channel as a transaction manager's. The error is
 // ErrEnded.

@@ -10,7 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 )
 
-// Locate records the databases behind resources (comma-separated) of the channel, as protocol.HeadDatabases tells them.
+// Locate records the databases behind resources (comma-separated) of the channel, as ext.Hello tells them.
 // Clients of Seata do not.
 func (c *Channel) Locate(resourceIDs, databases string) {
 	r := c.registry

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -139,11 +140,11 @@ func (c *caller) register(ctx context.Context, xid string, branch int) (*protoco
 	}
 	holder := strconv.FormatUint(c.random.Uint64(), 36)
 	query := &protocol.GlobalLockQuery{XID: xid, Type: m.Type, ResourceID: m.ResourceID, LockKey: m.LockKey}
-	head := map[string]string{protocol.HeadReserve: holder, protocol.HeadWait: "1000"}
+	head := ext.Reserve{Holder: holder, Wait: ext.MillisOf(time.Second)}.Head()
 	if _, err := c.conn.Call(ctx, query, head); err != nil { // after a refusal the registration reports the conflict
 		return nil, err
 	}
-	return askWith[*protocol.BranchRegisterResult](ctx, c.conn, m, map[string]string{protocol.HeadRequest: holder})
+	return askWith[*protocol.BranchRegisterResult](ctx, c.conn, m, ext.Register{RequestKey: holder}.Head())
 }
 
 func (c *caller) registration(xid string, branch int) *protocol.BranchRegister {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -67,22 +67,15 @@ func disconnect(conn *rpc.Conn) {
 
 func register(ctx context.Context, conn *rpc.Conn, o Options, target string) error {
 	identity := protocol.Identity{Version: protocol.SeataVersion, ApplicationID: o.Application, Group: group}
-	head, level := map[string]string{}, map[string]string{}
-	if o.Rate > 0 { // to be refused as promptly as the Go SDK; the begins of Seata's clients queue for seconds
-		level[protocol.HeadLevel] = protocol.Level
-	}
-	maps.Copy(head, level)
-	if o.Token != "" {
-		head[protocol.HeadToken] = o.Token
-	}
-	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, head)
+	can := ext.Extended.If(o.Rate > 0) // to be refused as promptly as the Go SDK; the begins of Seata's clients queue for seconds
+	tm, err := conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, ext.Hello{Capabilities: can, Token: o.Token}.Head())
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
 	}
 	if result, ok := tm.Message.(*protocol.RegisterTMResult); !ok || !result.Identified {
-		return fmt.Errorf("register at %s: %w", target, refusal(ctx, conn, identity, head, tm))
+		return fmt.Errorf("register at %s: %w", target, refusal(ctx, conn, identity, o.Token, tm))
 	}
-	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, level)
+	rm, err := conn.Call(ctx, &protocol.RegisterRM{Identity: identity, ResourceIDs: o.resourceID()}, ext.Hello{Capabilities: can}.Head())
 	if err != nil {
 		return fmt.Errorf("register at %s: %w", target, err)
 	}
@@ -94,13 +87,12 @@ func register(ctx context.Context, conn *rpc.Conn, o Options, target string) err
 
 // refusal is why the server refuses a registration. Of a program's credentials it tells that only to clients
 // that are Qiao's, which the load may not be: so it is asked again.
-func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, head map[string]string, answer rpc.Response) error {
-	if answer.Head[protocol.HeadReason] == "" {
-		asking := map[string]string{protocol.HeadLevel: protocol.Level}
-		maps.Copy(asking, head)
+func refusal(ctx context.Context, conn *rpc.Conn, identity protocol.Identity, token string, answer rpc.Response) error {
+	if ext.ParseWelcome(answer.Head).Reason == "" {
+		asking := ext.Hello{Capabilities: ext.Extended, Token: token}.Head()
 		answer, _ = conn.Call(ctx, &protocol.RegisterTM{Identity: identity}, asking)
 	}
-	if reason := answer.Head[protocol.HeadReason]; reason != "" {
+	if reason := ext.ParseWelcome(answer.Head).Reason; reason != "" {
 		return errors.New("the server refuses it: " + reason)
 	}
 	return errRefused

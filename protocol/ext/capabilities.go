@@ -1,0 +1,129 @@
+package ext
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// Capabilities is a set of what a peer supports. That of Seata's peers is empty.
+type Capabilities uint32
+
+// The capabilities, in the order of capabilityNames.
+const (
+	CanReserve     Capabilities = 1 << iota // The node serves Reserve and Release.
+	ReserveFirst                            // The node's registrations bypass the queue, as on a shared store, so a writer should always reserve first.
+	CanCheckTables                          // The node serves CheckTables.
+	CanShare                                // The node serves AskSharing.
+	CanClaim                                // The node serves Claim.
+	CanHTTP                                 // The node serves transactions over HTTP. Only other nodes are told.
+	CanInquire                              // The client answers an Inquiry.
+
+	// Extended means that the peer reads head maps.
+	Extended
+	// Listed means that the peer has sent a list. Otherwise the rest of the set is what an older release may support.
+	Listed
+)
+
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry"}
+
+// What this release supports.
+const (
+	Node   = Extended | Listed | CanReserve | CanCheckTables | CanShare | CanClaim
+	Client = Extended | Listed | CanInquire
+)
+
+// Has reports whether c includes all of want.
+func (c Capabilities) Has(want Capabilities) bool { return c&want == want }
+
+// String returns the list as it is sent.
+func (c Capabilities) String() string {
+	var names []string
+	for i, name := range capabilityNames {
+		if c.Has(1 << i) {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, ",")
+}
+
+func (c Capabilities) head() (h Head) {
+	if c.Has(Listed) {
+		h = Head{protocol.HeadCapabilities: c.String()}
+	}
+	if c.Has(Extended) {
+		h = put(h, protocol.HeadLevel, protocol.Level)
+	}
+	return h
+}
+
+// parseCapabilities reads the list, or assumes unlisted if there is none.
+func parseCapabilities(h Head, unlisted Capabilities) Capabilities {
+	c := Extended.If(has(h, protocol.HeadLevel))
+	list, ok := h[protocol.HeadCapabilities]
+	if !ok {
+		return c | unlisted
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		if i := slices.Index(capabilityNames, name); i >= 0 {
+			c |= 1 << i
+		}
+	}
+	return c | Listed
+}
+
+// If returns c if the condition holds, and otherwise the empty set.
+func (c Capabilities) If(condition bool) Capabilities {
+	if condition {
+		return c
+	}
+	return 0
+}
+
+// Hello is on RegisterTM and RegisterRM.
+type Hello struct {
+	// `qiao` is 1, and turns the extensions on. A client adds its list to each RegisterRM if the node has sent one.
+	// Without a list, the node assumes `inquiry`.
+	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
+	// The secret of the application, on RegisterTM.
+	Token string `head:"qiao-token"`
+	// On RegisterRM, a text for each resource, in their order and separated by commas. Only resources on the same
+	// database have the same text; it is empty if that is unknown. The node warns of two names for one database.
+	Databases string `head:"qiao-databases"`
+}
+
+// Head encodes e.
+func (e Hello) Head() Head {
+	return put(e.Capabilities.head(), protocol.HeadToken, e.Token, protocol.HeadDatabases, e.Databases)
+}
+
+// ParseHello decodes h.
+func ParseHello(h Head) Hello {
+	return Hello{parseCapabilities(h, CanInquire.If(has(h, protocol.HeadLevel))), h[protocol.HeadToken], h[protocol.HeadDatabases]}
+}
+
+// Welcome is on the answer to a Hello that has `qiao`. Only the answer to RegisterTM has the list.
+type Welcome struct {
+	// `qiao` is 1. Without a list, assume `tables`, `sharing` and `claim`, and read `qiao-reserve`: 1 stands for
+	// `reserve`, and `first` for `reserve,reserve-first`. Nodes with a list send that key too.
+	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-reserve"`
+	// Why the registration was refused. The body has no room for it in most versions.
+	Reason string `head:"qiao-reason"`
+}
+
+// Head encodes e.
+func (e Welcome) Head() Head {
+	reserve := flag(e.Capabilities.Has(CanReserve))
+	if e.Capabilities.Has(CanReserve | ReserveFirst) {
+		reserve = protocol.ReserveFirst
+	}
+	return put(e.Capabilities.head(), protocol.HeadReserve, reserve, protocol.HeadReason, e.Reason)
+}
+
+// ParseWelcome decodes h.
+func ParseWelcome(h Head) Welcome {
+	reserve := h[protocol.HeadReserve]
+	unlisted := CanCheckTables | CanShare | CanClaim | CanReserve.If(reserve != "") | ReserveFirst.If(reserve == protocol.ReserveFirst)
+	return Welcome{parseCapabilities(h, unlisted.If(has(h, protocol.HeadLevel))), h[protocol.HeadReason]}
+}

@@ -1,0 +1,153 @@
+package ext
+
+import (
+	"encoding/json"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// Op is an operation of GlobalLockQuery. Its value is the key that selects it.
+type Op string
+
+// The operations. Each has a type of the same name.
+const (
+	OpAskSharing  Op = protocol.HeadSharing
+	OpClaim       Op = protocol.HeadDelivery
+	OpRelease     Op = protocol.HeadRelease
+	OpReserve     Op = protocol.HeadReserve
+	OpCheckTables Op = protocol.HeadTables
+	OpCheckRows   Op = ""
+)
+
+// OpOf returns the operation of a lock query.
+func OpOf(h Head) Op {
+	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables} {
+		if h[string(op)] != "" {
+			return op
+		}
+	}
+	return OpCheckRows
+}
+
+// Confirm adds to an answer that op was carried out. An older leader behind a newer node would have checked rows.
+func (op Op) Confirm(answer Head) Head { return put(answer, string(op), "1") }
+
+// Confirmed reports whether an answer confirms op.
+func (op Op) Confirmed(answer Head) bool { return answer[string(op)] != "" }
+
+// AskSharing has the flag `qiao-sharing`, and no XID, resource or rows. The answer has the same flag if the coordinator
+// grants shared locks. That changes when a cluster's last node is upgraded, so cache it for seconds only.
+type AskSharing struct{}
+
+// Head encodes the request.
+func (AskSharing) Head() Head { return Head{protocol.HeadSharing: "1"} }
+
+// Claim lets only one delivery of a message run within a global transaction. The resource is the called service, and
+// there are no rows. The answer counts only if it has the flag `qiao-delivery`; lockable then means that this delivery
+// is the first. A Claim may be repeated. In a saga, whose steps are idempotent, each is granted.
+type Claim struct {
+	// A unique name of this delivery.
+	Delivery string `head:"qiao-delivery"`
+	// The id of the message, the same for all its deliveries.
+	RequestKey string `head:"qiao-request"`
+}
+
+// Head encodes e.
+func (e Claim) Head() Head {
+	return put(nil, protocol.HeadDelivery, e.Delivery, protocol.HeadRequest, e.RequestKey)
+}
+
+// ParseClaim decodes h.
+func ParseClaim(h Head) Claim { return Claim{h[protocol.HeadDelivery], h[protocol.HeadRequest]} }
+
+// Release ends reservations. It has their XID, and no rows. The answer may be ignored.
+type Release struct {
+	// Clients send `holder`. Nodes also send `connection`, for all reservations of a client that is gone, and
+	// `transaction`, for those of a transaction that is decided or has released locks.
+	Scope string `head:"qiao-release"`
+	// The holder, as in Reserve. Do not use it again: the release could overtake a later reservation.
+	Holder string `head:"qiao-reserve"`
+}
+
+// Head encodes e.
+func (e Release) Head() Head {
+	return Head{protocol.HeadRelease: e.Scope, protocol.HeadReserve: e.Holder}
+}
+
+// ParseRelease decodes h.
+func ParseRelease(h Head) Release { return Release{h[protocol.HeadRelease], h[protocol.HeadReserve]} }
+
+// Reserve queues for the rows of the lock key, before the database locks them. The answer is lockable when it is the
+// holder's turn, and otherwise has a Conflict. The turn lasts until the holder registers its branch or sends Release,
+// until its transaction or connection ends, and for 10 seconds at most. A reservation only orders writers: it is not
+// stored and may be lost, so safety rests on the registration alone.
+type Reserve struct {
+	// A name of the local transaction: the `qiao-request` of the Register that follows.
+	Holder string `head:"qiao-reserve"`
+	// How long the node may keep the request. Use at most 25 seconds, and ask again.
+	Wait Millis `head:"qiao-wait"`
+	// As in Register. Holders that share a row have their turns at the same time.
+	Shared int `head:"qiao-shared"`
+}
+
+// Head encodes e.
+func (e Reserve) Head() Head {
+	return put(Register{Wait: e.Wait, Shared: e.Shared}.Head(), protocol.HeadReserve, e.Holder)
+}
+
+// ParseReserve decodes h.
+func ParseReserve(h Head) Reserve {
+	r := ParseRegister(h)
+	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared}
+}
+
+// CheckTables has the flag `qiao-tables`, and a lock key of tables without rows, such as `t1:;t2:;`. The answer counts
+// only if it has the same flag. It is lockable unless another transaction holds any row of the tables, which a
+// Conflict then names.
+type CheckTables struct{ Tables []string }
+
+// Head encodes the operation, and LockKey its tables.
+func (CheckTables) Head() Head { return Head{protocol.HeadTables: "1"} }
+
+// LockKey encodes the tables.
+func (e CheckTables) LockKey() string {
+	if len(e.Tables) == 0 {
+		return ""
+	}
+	return strings.Join(e.Tables, ":;") + ":;"
+}
+
+// ParseCheckTables decodes a lock key.
+func ParseCheckTables(lockKey string) (e CheckTables) {
+	for group := range strings.SplitSeq(lockKey, ";") {
+		if table, _, named := strings.Cut(group, ":"); named {
+			e.Tables = append(e.Tables, table)
+		}
+	}
+	return e
+}
+
+// CheckRows is Seata's own lock query. The answer is lockable unless another transaction holds one of the rows, which a
+// Conflict then names.
+type CheckRows struct {
+	// As in Register. Waiting callers are answered in the order in which they asked.
+	Wait Millis `head:"qiao-wait"`
+}
+
+// Head encodes e.
+func (e CheckRows) Head() Head { return put(nil, protocol.HeadWait, e.Wait.text()) }
+
+// ParseCheckRows decodes h.
+func ParseCheckRows(h Head) CheckRows { return CheckRows{parseMillis(h[protocol.HeadWait])} }
+
+// HoldsLocks reads the hint of a client that keeps local locks while it waits: the holder's rollback may need them
+// (org.apache.seata.server.transaction.at.ATCore).
+func HoldsLocks(applicationData string) bool {
+	if !strings.Contains(applicationData, protocol.DataAutoCommit) {
+		return false
+	}
+	var hint map[string]any
+	err := json.Unmarshal([]byte(applicationData), &hint)
+	return err == nil && hint[protocol.DataAutoCommit] == false
+}

@@ -1,0 +1,103 @@
+package ext
+
+import "github.com/qiao-tx/qiao/protocol"
+
+// Begin is on GlobalBegin. A begin that is sent twice starts two transactions, whatever its business key.
+type Begin struct {
+	// The application's name for the transaction, such as an order number. It is cut at 256 bytes.
+	BusinessKey string `head:"qiao-key"`
+	// The record of an idempotency key. It counts only if a node sends it for a caller over HTTP. If the key is taken,
+	// the answer has the earlier record here, and its XID in the body.
+	Idempotency string `head:"qiao-claim"`
+}
+
+// Head encodes e.
+func (e Begin) Head() Head {
+	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency)
+}
+
+// ParseBegin decodes h.
+func ParseBegin(h Head) Begin { return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim]} }
+
+// Rollback is on GlobalRollback, and on the GlobalReport of a saga that has failed.
+type Rollback struct {
+	// The application's reason, for operators. It is cut at 1,000 bytes.
+	Cause string `head:"qiao-cause"`
+	// The transaction took too long, for its own time-out, its caller or one of its calls.
+	Late bool `head:"qiao-late"`
+}
+
+// Head encodes e.
+func (e Rollback) Head() Head {
+	return put(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flag(e.Late))
+}
+
+// ParseRollback decodes h.
+func ParseRollback(h Head) Rollback {
+	return Rollback{h[protocol.HeadCause], h[protocol.HeadLate] != ""}
+}
+
+// Outcome is on the successful answer to GlobalCommit and GlobalRollback. That to a rollback also has a Conflict if
+// the transaction's last request for a lock was refused, perhaps in another service.
+type Outcome struct {
+	// The true global status, as Seata's number. The body has one that makes a Java client do the right thing.
+	Status protocol.GlobalStatus `head:"qiao-status"`
+	// With the status Finished: the coordinator forgets only transactions that ended long ago or had done nothing.
+	// So this one is not committed, unless by an earlier request. Without the flag, Finished is an unknown outcome.
+	NeverCommitted bool `head:"qiao-never"`
+	Conflict
+}
+
+// Head encodes e.
+func (e Outcome) Head() Head {
+	return put(e.Conflict.Head(), protocol.HeadStatus, number(int64(e.Status), true), protocol.HeadNever, flag(e.NeverCommitted))
+}
+
+// ParseOutcome decodes h, and reports whether it has a status.
+func ParseOutcome(h Head) (Outcome, bool) {
+	status, ok := parseNumber(h[protocol.HeadStatus], 8)
+	return Outcome{protocol.GlobalStatus(status), h[protocol.HeadNever] != "", ParseConflict(h)}, ok
+}
+
+// Register is on BranchRegister. If the rows are locked, the answer is Seata's failure, with a Conflict.
+type Register struct {
+	// An idempotency key, unique in the transaction. A repetition gets the id of the first one's branch.
+	RequestKey string `head:"qiao-request"`
+	// How long the node may keep the request until the rows are free. It may refuse sooner, as on a shared store; then
+	// ask again at intervals. Without this key, the node expects such polling.
+	Wait Millis `head:"qiao-wait"`
+	// The length in bytes of the lock key's prefix whose rows need only a shared lock. The branch's undo must commute
+	// with the changes of the other holders. A coordinator that cannot share locks takes exclusive ones.
+	Shared int `head:"qiao-shared"`
+}
+
+// Head encodes e.
+func (e Register) Head() Head {
+	return put(nil, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0))
+}
+
+// ParseRegister decodes h.
+func ParseRegister(h Head) Register {
+	shared, _ := parseNumber(h[protocol.HeadShared], 32)
+	return Register{h[protocol.HeadRequest], parseMillis(h[protocol.HeadWait]), int(max(shared, 0))}
+}
+
+// Conflict is on an answer that refuses rows.
+type Conflict struct {
+	// The XID that holds or has reserved a row.
+	Holder string `head:"qiao-holder"`
+	// A sentence that names the row, on the answer to Reserve and in an Outcome.
+	Message string `head:"qiao-conflict"`
+	// A sentence that names transactions that wait for each other. The caller is the victim, and must roll back.
+	Deadlock string `head:"qiao-deadlock"`
+}
+
+// Head encodes e.
+func (e Conflict) Head() Head {
+	return put(nil, protocol.HeadHolder, e.Holder, protocol.HeadConflict, e.Message, protocol.HeadDeadlock, e.Deadlock)
+}
+
+// ParseConflict decodes h.
+func ParseConflict(h Head) Conflict {
+	return Conflict{h[protocol.HeadHolder], h[protocol.HeadConflict], h[protocol.HeadDeadlock]}
+}
