@@ -221,8 +221,8 @@ type attempts struct {
 	late    chan attemptResult
 }
 
-// send sends r to l and waits for a response, possibly to an earlier attempt. If l deduplicates r, the wait has its
-// own time-out, and also ends when l is unresponsive and another node is available.
+// send sends r to l and waits for a response, possibly to an earlier attempt. If a duplicate of r is harmless, the
+// wait has its own time-out. It also ends when l is unresponsive and another node is available.
 func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
 	if h, ok := a.lateResult(); ok {
 		return h
@@ -256,7 +256,7 @@ func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
 		}
 	})
 	patience := ctx
-	if head != nil {
+	if r.repeatsAfterSilence() {
 		var cancel func()
 		patience, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout))
 		defer cancel()

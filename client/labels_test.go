@@ -6,11 +6,14 @@ import (
 	"io/fs"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -28,6 +31,27 @@ func TestABusinessKeyBelongsToOneBegin(t *testing.T) {
 	require.Len(t, begins, 2)
 	require.Equal(t, "order-4711", begins[0].Head[protocol.HeadBusinessKey])
 	require.Empty(t, begins[1].Head)
+}
+
+func TestASlowBeginIsSentOnce(t *testing.T) {
+	for _, key := range []string{"", "order-4711"} {
+		synctest.Test(t, func(t *testing.T) {
+			tc := startTC(t)
+			m := open(t, client.Config{}, tc).TM()
+			conn := tc.connection()
+			tc.on(func(r rpc.Request) (answer, bool) {
+				_, begins := r.Message.(*protocol.GlobalBegin)
+				if begins {
+					time.AfterFunc(1500*time.Millisecond, func() { _ = conn.Reply(r, tc.succeed(r).message, nil) })
+				}
+				return answer{}, begins
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			defer cancel()
+			require.NoError(t, m.Run(ctx, tm.Options{BusinessKey: key}, func(context.Context) error { return nil }))
+			require.Len(t, requests[*protocol.GlobalBegin](tc), 1, "key %q", key)
+		})
+	}
 }
 
 func TestARollbackCarriesItsCause(t *testing.T) {

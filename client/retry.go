@@ -36,6 +36,16 @@ func kindOf(m protocol.Message) requestKind {
 	return kindIdempotent
 }
 
+// repeatsAfterSilence reports whether r is sent again when a responsive node of Qiao is slow to answer it. A second
+// begin, or a second registration without a key, would create a second transaction or branch.
+func (r request) repeatsAfterSilence() bool {
+	switch r.message.(type) {
+	case *protocol.GlobalLockQuery, *protocol.GlobalRollback, *protocol.GlobalReport:
+		return true
+	}
+	return r.key != ""
+}
+
 // outcome is the result of one attempt.
 type outcome int
 
