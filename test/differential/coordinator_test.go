@@ -2,20 +2,90 @@ package differential
 
 import (
 	"context"
+	"math/rand/v2"
 	"strings"
 	"sync"
+	"testing"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// coordinator serves one resource and one global transaction at a time, so it grants every lock.
+// coordinator serves one resource and one global transaction at a time, so it grants every lock in the end.
 type coordinator struct {
 	mu       sync.Mutex
 	resource rm.Resource
 	branches []rm.Branch
 	locks    map[string]bool // table:key
 	lastID   int64
+
+	// holders are the local transactions with a reservation, and whether they have waited for it.
+	holders map[string]bool
+	// The rest is set by contend.
+	dice         *rand.Rand
+	stats        *lockStatistics
+	reserveFirst bool
+}
+
+// lockStatistics counts the reservations, and the attempts that were refused and then waited for their rows.
+type lockStatistics struct{ reserved, refusedReservations, refusedRegistrations, waits int }
+
+func (st lockStatistics) check(t *testing.T, schemas int) {
+	t.Logf("%d reservations; restarts after %d refused reservations and %d refused registrations; %d waits",
+		st.reserved, st.refusedReservations, st.refusedRegistrations, st.waits)
+	if schemas >= 5 && min(st.reserved, st.refusedReservations, st.refusedRegistrations) == 0 {
+		t.Error("the cases have not met every way to reserve rows and to restart")
+	}
+	if st.waits != st.refusedReservations+st.refusedRegistrations {
+		t.Error("each refused attempt must wait for its rows once")
+	}
+}
+
+// contend makes the coordinator refuse some first attempts, as if another transaction had their rows, so that AT rolls
+// the statement back and runs it again. With every third seed it acts as a node on a shared store.
+func (c *coordinator) contend(t *testing.T, seed uint64, stats *lockStatistics) {
+	c.dice, c.stats, c.reserveFirst = rand.New(rand.NewPCG(seed, 0)), stats, seed%3 == 0
+	t.Cleanup(func() {
+		if len(c.holders) > 0 && !t.Failed() {
+			t.Errorf("%d local transactions have ended and kept their reservations", len(c.holders))
+		}
+	})
+}
+
+var errTaken = &rm.LockConflict{Holder: "127.0.0.1:8091:0", Message: "the test refuses this attempt"}
+
+func (c *coordinator) Reservations() (supported, bypassed bool) { return c.dice != nil, c.reserveFirst }
+
+func (c *coordinator) ReserveLocks(_ context.Context, r rm.Reservation) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	waited := c.holders[r.Holder]
+	switch {
+	case r.HoldsLocks: // it cannot restart
+	case r.Wait > 0:
+		c.stats.waits++
+		waited = true
+	case !waited && c.dice.IntN(3) == 0:
+		c.stats.refusedReservations++
+		return errTaken
+	}
+	if c.holders == nil {
+		c.holders = map[string]bool{}
+	}
+	c.stats.reserved++
+	c.holders[r.Holder] = waited
+	return nil
+}
+
+func (c *coordinator) ReleaseLocks(_ context.Context, r rm.Reservation) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.holders, r.Holder)
+}
+
+func (*coordinator) AwaitLocks(context.Context, string, protocol.BranchType, string, string, time.Duration) error {
+	return nil
 }
 
 func (c *coordinator) RegisterResource(_ context.Context, r rm.Resource) error {
@@ -26,6 +96,12 @@ func (c *coordinator) RegisterResource(_ context.Context, r rm.Resource) error {
 func (c *coordinator) RegisterBranch(_ context.Context, r rm.Registration) (int64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	_, reserved := c.holders[r.RequestKey]
+	delete(c.holders, r.RequestKey)
+	if c.dice != nil && !reserved && !r.HoldsLocks && r.LockKey != "" && c.dice.IntN(3) == 0 {
+		c.stats.refusedRegistrations++
+		return 0, errTaken
+	}
 	for group := range strings.SplitSeq(r.LockKey, ";") {
 		table, keys, _ := strings.Cut(group, ":")
 		for key := range strings.SplitSeq(keys, ",") {

@@ -20,6 +20,8 @@ type statistics struct {
 
 	tried, worked map[string]int // by form and by kind of key, without expected refusals
 	reasons       map[string]int // of unexplained refusals and stopped rollbacks
+
+	locks lockStatistics
 }
 
 func newStatistics() *statistics {
@@ -88,6 +90,7 @@ func (st *statistics) check(t *testing.T) {
 		fmt.Fprintf(&b, "\n%5d × %s", st.reasons[reason], reason)
 	}
 	t.Log(&b)
+	st.locks.check(t, st.schemas)
 	for kind, tried := range st.tried {
 		if tried >= 20 && st.worked[kind] < tried/4 {
 			t.Errorf("only %d of %d statements worked: %s", st.worked[kind], tried, kind)

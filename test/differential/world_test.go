@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/qiao-tx/qiao/datasource"
 )
@@ -44,6 +45,7 @@ type world struct {
 func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string, stats *statistics) *world {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, uint64(d.product))), database: d}
 	w := &world{generator: g, t: t, seed: seed, stats: stats, prepared: map[string]*sql.Stmt{}}
+	w.coordinator.contend(t, seed, &stats.locks)
 	if g.is(mySQL) {
 		g.options = fmt.Sprintf("interpolateParams=%t&parseTime=%t&clientFoundRows=%t%s", g.chance(50), g.chance(50),
 			g.chance(20), pick(g, "", "", "&multiStatements=true", "&multiStatements=false"))
@@ -59,7 +61,8 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 		w.apply(g.createTable(pick(g, append([]*table{nil, g.tables[len(g.tables)-1]}, g.tables...)...)))
 	}
 	var err error
-	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: w.dsn(subjectDSN)})
+	const lockWait = time.Minute // a refused attempt must get its second one on a busy machine
+	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: w.dsn(subjectDSN), LockWait: lockWait})
 	w.must(err)
 	t.Cleanup(func() { w.must(w.at.Close()) })
 	w.rows = w.read(w.subject)
