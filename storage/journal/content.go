@@ -43,7 +43,7 @@ func (c *content) read(file File, start, end int64) error {
 // record reads the record at an aligned offset before used. A record may end in any number of zeros, so it gets back those
 // that were not kept.
 func (c *content) record(offset int64) (record, error) {
-	end := min(offset+claimed(c.data[offset:])+alignment, c.size)
+	end := min(offset+statedSize(c.data[offset:])+alignment, c.size)
 	c.data = append(c.data, make([]byte, max(0, end-int64(len(c.data))))...)
 	return parse(c.data[offset:])
 }
@@ -61,7 +61,7 @@ func (c *content) cutShort(offset int64) bool {
 		}
 		offset += int64(r.size)
 	}
-	return offset+max(headBytes, claimed(c.data[offset:])) > c.size
+	return offset+max(headBytes, statedSize(c.data[offset:])) > c.size
 }
 
 // withoutZeros returns data without the zeros at its end.

@@ -58,8 +58,8 @@ func padded(n int) int { return (n + alignment - 1) &^ (alignment - 1) }
 // errNoRecord: the bytes are no record, or not a whole one.
 var errNoRecord = errors.New("no record")
 
-// claimed returns the size of head and payload that the beginning of data states, or 0 if it is not marked as a record.
-func claimed(data []byte) int64 {
+// statedSize returns the size of head and payload that the beginning of data states, or 0 if it is not marked as a record.
+func statedSize(data []byte) int64 {
 	if len(data) < 8 || binary.LittleEndian.Uint16(data[6:]) != mark {
 		return 0
 	}
@@ -68,7 +68,7 @@ func claimed(data []byte) int64 {
 
 // parse reads the record at the beginning of data. The payload is a part of data.
 func parse(data []byte) (record, error) {
-	size := claimed(data)
+	size := statedSize(data)
 	if size == 0 || size > int64(len(data)) {
 		return record{}, errNoRecord
 	}

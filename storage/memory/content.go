@@ -12,16 +12,16 @@ import (
 type content struct {
 	// live holds the transactions by id, sharded by shardOf: a shard of a
 	// million transactions is small enough to be listed within a batch's time.
-	live       [shardCount]map[int64]*txn
-	locks      lockTable
-	due        dueIndex
-	order      buckets // by id
-	tombstones tombstones
-	notes      map[note]string // replaced, never changed
-	claims     claims
-	holdings   memoryUsage
-	lastID     int64
-	clock      int64 // the highest Batch.At
+	live            [shardCount]map[int64]*txn
+	locks           lockTable
+	due             dueIndex
+	order           buckets // by id
+	tombstones      tombstones
+	notes           map[note]string // replaced, never changed
+	idempotencyKeys idempotencyKeys
+	holdings        memoryUsage
+	lastID          int64
+	clock           int64 // the highest Batch.At
 	// snapshot, when not nil, is told of every change.
 	snapshot *Snapshot
 
@@ -137,7 +137,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if err := c.checkLocks(t, b); err != nil {
 		return err
 	}
-	if err := c.claims.take(b); err != nil { // the last check, as it is also the first change
+	if err := c.idempotencyKeys.take(b); err != nil { // the last check, as it is also the first change
 		return err
 	}
 
@@ -151,7 +151,7 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if b.At > c.clock {
 		c.clock = b.At
 		c.tombstones.expire(c.clock)
-		c.claims.expire(c.clock)
+		c.idempotencyKeys.expire(c.clock)
 	}
 	if t == nil {
 		t = &txn{}

@@ -104,13 +104,13 @@ func writeNote(out *bufio.Writer, n storage.Note) {
 	}
 }
 
-// notes reads what writeClaims and writeNotes wrote. No kind is empty.
-func (r *reader) notes(claims *claims) map[note]string {
+// notes reads what writeIdempotencyKeys and writeNotes wrote. No kind is empty.
+func (r *reader) notes(keys *idempotencyKeys) map[note]string {
 	notes := make(map[note]string)
 	for kind := r.text(); kind != "" && r.err == nil; kind = r.text() {
 		key, value := r.text(), r.text()
-		if claim, ok := storage.ParseClaim(value); ok && kind == noteClaim {
-			claims.add(claim)
+		if entry, ok := storage.ParseClaim(value); ok && kind == noteIdempotency {
+			keys.add(entry)
 		} else {
 			notes[note{kind, key}] = value
 		}

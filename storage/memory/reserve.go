@@ -66,7 +66,7 @@ func (r *Reserve) Refuse(b *storage.Batch) error {
 		r.measure()
 	}
 	used, full := r.Usage()
-	if !full || r.store.expiresClaims(b) {
+	if !full || r.store.expiresKeys(b) {
 		return nil
 	}
 	application, its, all := r.store.held(b)

@@ -12,17 +12,17 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-type claim struct {
+type heldLock struct {
 	xid    string
 	row    storage.RowKey
 	shared bool
 }
 
-func claimsOf(x string, branches []storage.Branch) (all []claim) {
+func locksOf(x string, branches []storage.Branch) (all []heldLock) {
 	for _, b := range branches {
 		_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error {
 			if b.Locked {
-				all = append(all, claim{x, storage.NewRowKey(b.ResourceID, name, pk), offset < b.Shared})
+				all = append(all, heldLock{x, storage.NewRowKey(b.ResourceID, name, pk), offset < b.Shared})
 			}
 			return nil
 		})
@@ -30,7 +30,7 @@ func claimsOf(x string, branches []storage.Branch) (all []claim) {
 	return all
 }
 
-func (c claim) conflicts(other claim) bool {
+func (c heldLock) conflicts(other heldLock) bool {
 	return c.row == other.row && c.xid != other.xid && !(c.shared && other.shared)
 }
 
@@ -38,7 +38,7 @@ func (c claim) conflicts(other claim) bool {
 func TestSharedLocksFollowTheBranches(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ctx, s := context.Background(), New()
-		var held []claim
+		var held []heldLock
 		for id := range int64(4) {
 			require.NoError(t, s.Apply(ctx, begin(id+1, 0, 0)))
 		}
@@ -53,7 +53,7 @@ func TestSharedLocksFollowTheBranches(t *testing.T) {
 				b.Add, b.Remove = nil, []int64{rapid.SampledFrom(state.Branches).Draw(t, "branch").ID}
 			}
 			refused := false
-			for _, c := range claimsOf(b.XID, b.Add) {
+			for _, c := range locksOf(b.XID, b.Add) {
 				refused = refused || slices.ContainsFunc(held, c.conflicts)
 				c.shared = false
 				require.Equal(t, slices.ContainsFunc(held, c.conflicts), s.CheckLocks(ctx, c.xid, []storage.RowKey{c.row}) != nil)
@@ -64,12 +64,12 @@ func TestSharedLocksFollowTheBranches(t *testing.T) {
 			}
 			held = nil
 			require.NoError(t, s.Scan(ctx, 0, func(state storage.State) bool {
-				held = append(held, claimsOf(state.XID, state.Branches)...)
+				held = append(held, locksOf(state.XID, state.Branches)...)
 				return true
 			}))
-			var listed []claim
+			var listed []heldLock
 			require.NoError(t, s.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool {
-				listed = append(listed, claim{l.XID, row, l.Shared})
+				listed = append(listed, heldLock{l.XID, row, l.Shared})
 				return true
 			}))
 			require.Subset(t, held, listed)

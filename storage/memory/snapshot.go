@@ -17,13 +17,13 @@ import (
 // a shard is written, the first batch that changes a transaction of it leaves
 // the state it found.
 type Snapshot struct {
-	store   *Store
-	content *content
-	cohorts []*cohort
-	notes   map[note]string
-	claims  []claimSecond
-	lastID  int64
-	clock   int64
+	store           *Store
+	content         *content
+	cohorts         []*cohort
+	notes           map[note]string
+	idempotencyKeys []keysOfSecond
+	lastID          int64
+	clock           int64
 	// found are, in each shard not yet written, the transactions that changed,
 	// as they were; nil when there was none.
 	found   [shardCount]map[int64]*storage.State
@@ -44,7 +44,7 @@ func (s *Store) Snapshot() (*Snapshot, error) {
 		return nil, ErrSnapshotTaken
 	}
 	n := &Snapshot{store: s, content: s.content, cohorts: s.tombstones.share(), notes: s.notes, lastID: s.lastID, clock: s.clock, between: runtime.Gosched}
-	n.claims = slices.Clone(s.claims.seconds)
+	n.idempotencyKeys = slices.Clone(s.idempotencyKeys.seconds)
 	s.snapshot = n
 	return n, nil
 }
@@ -140,7 +140,7 @@ const (
 func (n *Snapshot) Write(w io.Writer) error {
 	out := bufio.NewWriterSize(w, 1<<16)
 	buf := []byte{snapshotVersion}
-	if len(n.notes)+len(n.claims) > 0 {
+	if len(n.notes)+len(n.idempotencyKeys) > 0 {
 		buf[0] = snapshotVersionWithNotes
 	}
 	buf = binary.AppendVarint(buf, n.clock)
@@ -168,8 +168,8 @@ func (n *Snapshot) Write(w io.Writer) error {
 		}
 	}
 	out.WriteByte(0)
-	if len(n.notes)+len(n.claims) > 0 {
-		writeClaims(out, n.claims, n.between)
+	if len(n.notes)+len(n.idempotencyKeys) > 0 {
+		writeIdempotencyKeys(out, n.idempotencyKeys, n.between)
 		writeNotes(out, n.notes)
 	}
 	return out.Flush()
@@ -242,7 +242,7 @@ func readContent(r io.Reader) (*content, error) {
 		c.tombstones.raise(len(c.tombstones.cohorts) - 1)
 	}
 	if version == snapshotVersionWithNotes {
-		c.notes = in.notes(&c.claims)
+		c.notes = in.notes(&c.idempotencyKeys)
 	}
 	if in.err == nil {
 		if _, err := in.in.ReadByte(); err != io.EOF {

@@ -88,7 +88,7 @@ func (c *copier) run(ctx context.Context) (Content, error) {
 	if err := c.checkSharedLocks(ctx); err != nil {
 		return content, err
 	}
-	if err := c.claim(ctx); err != nil {
+	if err := c.markUnfinished(ctx); err != nil {
 		return content, err
 	}
 	c.Progress.enter("copy the transactions", content.Transactions)
@@ -155,8 +155,8 @@ func who(n storage.Node) string {
 	return "the coordinator " + n.Address
 }
 
-// claim marks the destination as an unfinished copy, unless it is one of this source.
-func (c *copier) claim(ctx context.Context) error {
+// markUnfinished marks the destination as an unfinished copy, unless it is one of this source.
+func (c *copier) markUnfinished(ctx context.Context) error {
 	marks, err := c.to.Notes(ctx, storage.NoteMove)
 	if err != nil {
 		return err

@@ -76,7 +76,7 @@ func (n planner) plan(before *record, b *storage.Batch, batch string) (*plan, er
 	for _, row := range wanted {
 		p.words.add(p.rows(), string(row))
 	}
-	p.claim(b)
+	p.takeIdempotencyKey(b)
 	if after.Finished() {
 		p.finish(before, after, b)
 	} else {

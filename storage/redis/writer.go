@@ -186,7 +186,7 @@ func (s *Store) outcome(r *request, reply any, err error, tries int) (f failure,
 			return absent, true, nil
 		}
 	default:
-		if err := claimed(reply); err != nil {
+		if err := keyTaken(reply); err != nil {
 			return 0, false, err
 		}
 		held, bad := lockHeld(reply, r.wanted)

@@ -64,18 +64,20 @@ type lockRow struct {
 	rolls  bool
 }
 
-// claim is a row and who counts it as locked. Two transactions may: see locksOf.
-type claim struct {
+// rowOwner is a row and who counts it as locked. Two transactions may: see locksOf.
+type rowOwner struct {
 	row storage.RowKey
 	xid string
 }
 
-func claimOrder(a, b claim) int { return cmp.Or(cmp.Compare(a.row, b.row), cmp.Compare(a.xid, b.xid)) }
+func rowOwnerOrder(a, b rowOwner) int {
+	return cmp.Or(cmp.Compare(a.row, b.row), cmp.Compare(a.xid, b.xid))
+}
 
 // change compares what was with what is.
 func (g *group) change() *change {
 	c := &change{ids: make(map[int64]int64)}
-	was, is := make(map[claim]lockRow), make(map[claim]lockRow)
+	was, is := make(map[rowOwner]lockRow), make(map[rowOwner]lockRow)
 	for _, x := range slices.Sorted(maps.Keys(g.after)) {
 		before, after := g.before[x], g.after[x]
 		if before == nil {
@@ -169,17 +171,17 @@ func (c *change) branches(x string, before, after *record) {
 
 // locksOf adds the row locks of a transaction to rows. Of the rows that the group wants holders has the holders: a transaction may believe
 // to have locked one that a Java coordinator has released, and perhaps locked for another one.
-func (g *group) locksOf(rows map[claim]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
+func (g *group) locksOf(rows map[rowOwner]lockRow, x string, r *record, holders map[storage.RowKey]holder) {
 	for row, branch := range g.held(&r.State) {
 		if _, wanted := g.wantedRows[row]; !wanted || holders[row].xid == x {
-			rows[claim{row, x}] = lockRow{row: row, xid: x, id: r.Global.ID, branch: branch, rolls: shared.Rolls(r.Global.Status)}
+			rows[rowOwner{row, x}] = lockRow{row: row, xid: x, id: r.Global.ID, branch: branch, rolls: shared.Rolls(r.Global.Status)}
 		}
 	}
 }
 
 // locks finds out who lets go of rows, and which rows are locked anew. A row that
 // passes to another branch is both.
-func (c *change) locks(was, is map[claim]lockRow, untouched map[string]int) {
+func (c *change) locks(was, is map[rowOwner]lockRow, untouched map[string]int) {
 	keeps := make(map[string]bool)
 	for _, row := range is {
 		keeps[row.xid] = true
@@ -206,7 +208,7 @@ func (c *change) locks(was, is map[claim]lockRow, untouched map[string]int) {
 	if c.marks = inParts(was, func(row lockRow) bool { return slices.Contains(c.turned, row.xid) }); c.marks != nil {
 		c.turned = nil
 	}
-	for _, key := range slices.SortedFunc(maps.Keys(is), claimOrder) {
+	for _, key := range slices.SortedFunc(maps.Keys(is), rowOwnerOrder) {
 		now := is[key]
 		old, held := was[key]
 		_, released := branches[old.branch]
@@ -227,7 +229,7 @@ func (c *change) timeLimit(timeout time.Duration) time.Duration {
 const manyRows = 10_000
 
 // inParts lists the branches that hold the rows which pick names, in parts with about manyRows of these; nil if there are fewer.
-func inParts(rows map[claim]lockRow, pick func(lockRow) bool) (parts [][]int64) {
+func inParts(rows map[rowOwner]lockRow, pick func(lockRow) bool) (parts [][]int64) {
 	if len(rows) <= manyRows {
 		return nil
 	}

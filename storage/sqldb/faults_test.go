@@ -615,10 +615,10 @@ func TestVeryManyRowsAreFreed(t *testing.T) {
 
 // Each part of very many rows that are freed or marked adds to the time of the SQL transaction.
 func TestVeryManyRowsHaveMoreTime(t *testing.T) {
-	held := make(map[claim]lockRow)
+	held := make(map[rowOwner]lockRow)
 	for i := range 2*manyRows + 1 {
 		key := storage.NewRowKey("db", "t", fmt.Sprint(i))
-		held[claim{key, "x"}] = lockRow{row: key, xid: "x", branch: int64(i % 3)}
+		held[rowOwner{key, "x"}] = lockRow{row: key, xid: "x", branch: int64(i % 3)}
 	}
 	var few, frees, marks change
 	few.turned, marks.turned = []string{"another"}, []string{"x"}

@@ -37,9 +37,9 @@ type group struct {
 	// clock is the latest moment of a Batch, in milliseconds since 1970; micros the
 	// database's when the group was read, in microseconds.
 	clock, micros int64
-	// claimed are the claims on the keys that the group wants, by name; claims are the new ones among them.
-	claimed map[string]storage.Claim
-	claims  []storage.Claim
+	// takenKeys are the records of the idempotency keys that the group wants, by name; newKeys are the new ones among them.
+	takenKeys map[string]storage.Claim
+	newKeys   []storage.Claim
 	// doubts: an attempt has failed, so that nothing is taken for granted.
 	doubts bool
 }
@@ -162,7 +162,7 @@ func (g *group) decideBatch(b *storage.Batch, wanted []storage.RowKey) error {
 			return &storage.LockHeld{Key: row, Holder: g.lock(h)}
 		}
 	}
-	if err := g.takeClaim(b); err != nil {
+	if err := g.takeIdempotencyKey(b); err != nil {
 		return err
 	}
 	was, is := g.held(&r.State), g.held(&next)

@@ -122,7 +122,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	foreign := false
 	err := d.runQueries(ctx, tx, slices.Concat([]rowQuery{s.node.java.traces(&g.micros)},
 		g.lockAll(d, known, others, &foreign), d.full(others, g.before), askTombstones(d, begun, g.tombstones),
-		askHolders(d, g.rows(), g.holders), g.askClaims(d))...)
+		askHolders(d, g.rows(), g.holders), g.askIdempotencyKeys(d))...)
 	if err != nil {
 		return fmt.Errorf("read the transactions: %w", err)
 	}

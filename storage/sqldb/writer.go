@@ -48,8 +48,8 @@ type writer struct {
 	// mark is the row of qiao_ids that has the number of the latest SQL transaction,
 	// commits. The numbers began with first.
 	mark, commits, first int64
-	// claimsPurged is when expired claims were last deleted, by the clock of the Batches.
-	claimsPurged int64
+	// keysPurged is when expired keys were last deleted, by the clock of the Batches.
+	keysPurged int64
 }
 
 // write carries out what was queued together.
@@ -186,7 +186,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	}
 	cw := s.newChangeWriter(ctx, tx)
 	purged := s.purge(cw, g.clock)
-	if err := w.writeClaims(ctx, tx, cw, g); err != nil {
+	if err := w.writeIdempotencyKeys(ctx, tx, cw, g); err != nil {
 		return false, err
 	}
 	if err := c.write(cw); err != nil {

@@ -45,7 +45,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 	}{
 		{"Begin", testBegin},
 		{"BeginTwice", testBeginTwice},
-		{"Claims", testClaims},
+		{"Idempotency", testIdempotency},
 		{"Revisions", testRevisions},
 		{"InvalidBatch", testInvalidBatch},
 		{"WholeState", testWholeState},

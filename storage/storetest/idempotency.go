@@ -11,20 +11,20 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// claiming is a batch that begins a transaction with an idempotency key.
-func (w *world) claiming(key byte, at int64, lasts time.Duration) *storage.Batch {
+// beginWithKey is a batch that begins a transaction with an idempotency key.
+func (w *world) beginWithKey(key byte, at int64, lasts time.Duration) *storage.Batch {
 	b := w.begun()
 	b.At, b.Global.BeganAt = at, at
-	claim := storage.Claim{Key: [16]byte{key}, Digest: [8]byte{byte(b.Global.ID)}, ExpiresAt: at + lasts.Milliseconds()}
-	b.Global.Labels = b.Global.Labels.With(storage.LabelClaim, claim.String())
+	entry := storage.Claim{Key: [16]byte{key}, Digest: [8]byte{byte(b.Global.ID)}, ExpiresAt: at + lasts.Milliseconds()}
+	b.Global.Labels = b.Global.Labels.With(storage.LabelClaim, entry.String())
 	return b
 }
 
-func testClaims(w *world) {
+func testIdempotency(w *world) {
 	var racing sync.WaitGroup
 	batches, results := make([]*storage.Batch, 8), make([]error, 8)
 	for i := range batches {
-		batches[i] = w.claiming(1, startMillis, time.Hour)
+		batches[i] = w.beginWithKey(1, startMillis, time.Hour)
 		racing.Go(func() { results[i] = w.store.Apply(w.Context(), batches[i]) })
 	}
 	racing.Wait()
@@ -40,19 +40,19 @@ func testClaims(w *world) {
 	}
 	w.apply(w.load(first.XID), finishing(protocol.StatusCommitted))
 
-	copied := w.claiming(1, startMillis, time.Hour)
+	copied := w.beginWithKey(1, startMillis, time.Hour)
 	copied.Resume = 3
 	w.apply(storage.State{}, copied)
 
-	w.apply(storage.State{}, w.claiming(2, startMillis, time.Millisecond))
+	w.apply(storage.State{}, w.beginWithKey(2, startMillis, time.Millisecond))
 	const later = startMillis + 60_000
-	w.apply(storage.State{}, w.claiming(3, later, time.Hour))
+	w.apply(storage.State{}, w.beginWithKey(3, later, time.Hour))
 	require.Eventually(w, func() bool { // Redis goes by its own clock
-		return w.store.Apply(w.Context(), w.claiming(2, later, time.Hour)) == nil
+		return w.store.Apply(w.Context(), w.beginWithKey(2, later, time.Hour)) == nil
 	}, time.Minute, time.Millisecond, "an expired key is free")
 
 	w.twice(func() {
-		taken, ok := errors.AsType[*storage.Claimed](w.store.Apply(w.Context(), w.claiming(1, later, time.Hour)))
+		taken, ok := errors.AsType[*storage.Claimed](w.store.Apply(w.Context(), w.beginWithKey(1, later, time.Hour)))
 		require.True(w, ok)
 		require.Equal(w, first, taken.Earlier)
 	})

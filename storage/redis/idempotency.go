@@ -1,0 +1,31 @@
+package redis
+
+import (
+	"strconv"
+
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// takeIdempotencyKey adds the commands for the key of b, if it has one. They must be the plan's first: see apply.lua.
+func (p *plan) takeIdempotencyKey(b *storage.Batch) {
+	entry, ok := b.Claim()
+	if !ok {
+		return
+	}
+	key := p.prefix + "QIAO_CLAIM_" + entry.Name()
+	if b.Resume == 0 {
+		p.do("GET", key)
+	}
+	p.do("SET", key, entry.String(), "NX", "PX", strconv.FormatInt(max(entry.ExpiresAt-b.Global.BeganAt, 1), 10))
+}
+
+// keyTaken reads the answer of apply.lua that an idempotency key is taken. It returns nil for other answers.
+func keyTaken(reply any) error {
+	if list, _ := reply.([]any); len(list) == 1 {
+		text, _ := list[0].(string)
+		if earlier, ok := storage.ParseClaim(text); ok {
+			return &storage.Claimed{Earlier: earlier}
+		}
+	}
+	return nil
+}
