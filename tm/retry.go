@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -14,14 +15,33 @@ const (
 	defaultRetryDelay = 20 * time.Millisecond
 	// maxRetryGrowth caps the back-off, as a multiple of the first delay.
 	maxRetryGrowth = 64
+	// conflictWait is how long a Run that does not retry waits for its rollback before it reports a lock conflict.
+	conflictWait = 3 * time.Second
 )
+
+var errStillRollingBack = errors.New("its rollback has not finished; run it again only after Manager.Wait has returned")
 
 // launchWithRetries runs fn in one transaction after another, as opts allow, and returns the error of the last.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	first := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
 	for n := 0; ; n++ {
-		rolledBack, err := m.launch(ctx, opts, fn)
-		if !rolledBack || n >= opts.Retries || ctx.Err() != nil || !opts.retries(err) {
+		tx, err := m.launch(ctx, opts, fn)
+		if tx == nil || !tx.aborted.Load() || ctx.Err() != nil {
+			return err
+		}
+		again := n < opts.Retries && opts.retries(err)
+		var unfinished error
+		if again {
+			unfinished = tx.awaitRollback(ctx, tx.timeout)
+		} else if errors.Is(err, ErrLockConflict) { // it invites the caller to retry
+			unfinished = tx.awaitRollback(ctx, conflictWait)
+		}
+		switch {
+		case errors.As(unfinished, new(*Outcome)):
+			return errors.Join(nonRetryable(err), unfinished)
+		case unfinished != nil:
+			return errors.Join(err, unfinished)
+		case !again:
 			return err
 		}
 		delay := backoff.Delay(n, first, max(first, maxRetryGrowth*first))
@@ -33,10 +53,25 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 	}
 }
 
+// awaitRollback returns nil once every branch is rolled back. Until then another attempt could read what this one has
+// left, and conclude that the work is done.
+func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
+	if !t.undoing.Load() {
+		return nil
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	status, err := t.manager.Wait(limited, t.xid)
+	if err != nil { // not wrapped, since ErrUnavailable invites a retry
+		return errors.Join(fmt.Errorf("%s: %w (%v)", t.xid, errStillRollingBack, err), whyEnded(ctx))
+	}
+	return rollbackOutcome(t.xid, status, false)
+}
+
 // retries reports whether a transaction that was rolled back with err is run again.
 func (o Options) retries(err error) bool {
 	switch {
-	case mayHaveCommitted(err), errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
+	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
 		return false
 	case len(o.RetryFor) == 0:
 		return errors.Is(err, ErrLockConflict)

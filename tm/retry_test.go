@@ -61,3 +61,52 @@ func TestRetriesBackOffUntilTheContextEnds(t *testing.T) {
 		require.InDelta(t, 7, runs, 1)
 	})
 }
+
+// reporter is a recorder with its own answers to status queries.
+type reporter struct {
+	*recorder
+	status func() protocol.GlobalStatus
+}
+
+func (r reporter) Status(context.Context, string) (protocol.GlobalStatus, error) {
+	return r.status(), nil
+}
+
+func TestARetryWaitsUntilEveryBranchIsRolledBack(t *testing.T) {
+	conflict, rules := &rm.LockConflict{}, []tm.ErrorRule{tm.Is(tm.ErrLockConflict), tm.Is(tm.ErrRolledBack)}
+	for name, c := range map[string]struct {
+		retries int
+		err     error
+		end     protocol.GlobalStatus
+		runs    int
+		want    error
+	}{
+		"undone late":         {1, conflict, protocol.StatusRollbacked, 2, nil},
+		"a refused commit":    {1, nil, protocol.StatusTimeoutRollbacked, 2, nil},
+		"the undo fails":      {1, conflict, protocol.StatusRollbackFailed, 1, tm.ErrHeuristic},
+		"the undo never ends": {1, conflict, protocol.StatusRollbackRetrying, 1, tm.ErrLockConflict},
+		"the caller retries":  {0, conflict, protocol.StatusRollbacked, 1, tm.ErrLockConflict},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r, undone := newRecorder(), time.Now().Add(time.Second)
+			r.rollback, r.commit = protocol.StatusRollbackRetrying, protocol.StatusTimeoutRollbacking
+			m := tm.New(reporter{r, func() protocol.GlobalStatus {
+				if time.Now().Before(undone) {
+					return protocol.StatusRollbackRetrying
+				}
+				return c.end
+			}})
+			err := m.Run(t.Context(), tm.Options{Retries: c.retries, RetryFor: rules}, func(context.Context) error {
+				if r.begun == 1 {
+					return c.err
+				}
+				require.False(t, time.Now().Before(undone), name)
+				r.commit = protocol.StatusCommitted
+				return nil
+			})
+			require.ErrorIs(t, err, c.want, name)
+			require.Equal(t, c.runs, r.begun, name)
+			require.False(t, time.Now().Before(undone), name)
+		})
+	}
+}

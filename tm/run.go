@@ -62,7 +62,8 @@ func (p Propagation) String() string {
 //
 // The context given to fn carries the XID; work done with another context is
 // outside of the transaction. It ends when the time-out passes. If ctx ends
-// before commit was asked for, Run rolls back.
+// before the commit request has left, Run rolls back. If it is cancelled later, Run
+// takes up to 10 s more to complete that request.
 //
 // Before it commits, Run waits for the writes, tries and unary calls that other
 // goroutines have begun in the transaction, but not for reads or streams. If such a
@@ -114,8 +115,8 @@ func (m *Manager) Run(ctx context.Context, opts Options, fn func(ctx context.Con
 // its process has died, and the rows of the transaction would be locked for the whole time-out.
 const afterDeadline = 5 * time.Second
 
-// launch runs fn in a new transaction. rolledBack reports whether the coordinator has confirmed a rollback.
-func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.Context) error) (rolledBack bool, err error) {
+// launch runs fn in a new transaction, which it returns unless the begin failed.
+func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.Context) error) (_ *Tx, err error) {
 	ctx, span := tracing.Start(ctx, "global transaction "+opts.Name, "")
 	defer func() { tracing.End(span, err) }()
 	longest := time.Duration(math.MaxInt64)
@@ -124,7 +125,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	}
 	tx, err := m.beginCapped(ctx, opts, longest)
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	tracing.SetXID(span, tx.XID())
 	tracing.SetBusinessKey(span, opts.BusinessKey)
@@ -149,7 +150,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	}
 	err = tx.finish(ctx, opts, err)
 	decided = true
-	return tx.aborted.Load(), err
+	return tx, err
 }
 
 // usageTracker records whether anything reads the transaction from the context, as databases, actions and calls do. A
@@ -170,7 +171,7 @@ func (w *usageTracker) Value(key any) any {
 // finish decides as fn's error says, and returns what Run does.
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	if err == nil {
-		undone := t.commit(ctx)
+		undone := t.commit(ctx, t.requestLastCommit)
 		if mayHaveCommitted(undone) {
 			return nonRetryable(undone)
 		}
@@ -180,7 +181,7 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 		err = errors.Join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
 	} else if !opts.rollsBack(err) {
 		spared := matchesAny(opts.NoRollbackFor, err) // so the program knows that it commits
-		undone := t.commit(ctx)
+		undone := t.commit(ctx, t.requestLastCommit)
 		if mayHaveCommitted(undone) {
 			undone = nonRetryable(undone)
 			if !spared {

@@ -253,6 +253,33 @@ func TestACommitThatWasNotCarriedOut(t *testing.T) {
 	})
 }
 
+func TestRunEndsATransactionWhoseCommitIsCancelled(t *testing.T) {
+	for name, c := range map[string]struct {
+		sent   bool
+		status protocol.GlobalStatus
+		calls  string
+		want   error
+	}{
+		"not sent":  {false, protocol.StatusBegin, "commit 1, rollback 1", context.Canceled},
+		"lost":      {true, protocol.StatusBegin, "commit 1, commit 1", nil},
+		"arrived":   {true, protocol.StatusCommitting, "commit 1", nil},
+		"too late":  {true, protocol.StatusRollbacked, "commit 1", tm.ErrRolledBack},
+		"forgotten": {true, protocol.StatusFinished, "commit 1", tm.ErrOutcomeUnknown},
+	} {
+		r := newRecorder()
+		ctx, cancel := context.WithCancel(t.Context())
+		r.onEnd = func(ctx context.Context) error {
+			if cancel(); ctx.Err() != nil {
+				return &tm.Unavailable{Op: "commit", SafeToRetry: !c.sent, Cause: ctx.Err()}
+			}
+			return nil
+		}
+		m := tm.New(reporter{r, func() protocol.GlobalStatus { return c.status }})
+		assert.ErrorIs(t, m.Run(ctx, tm.Options{}, func(context.Context) error { return nil }), c.want, name)
+		assert.Equal(t, c.calls, strings.Join(r.calls[1:], ", "), name)
+	}
+}
+
 func explode() { panic("boom") }
 
 func TestRunRollsBackOnPanicWhichContinuesWithItsStack(t *testing.T) {

@@ -100,8 +100,8 @@ type Options struct {
 	// Hooks are called for this transaction, after those of the Manager.
 	Hooks []Hook
 	// Retries is how often Run may call its function again, each time in a new transaction with a new Timeout. It does
-	// so only after the coordinator has confirmed the rollback, and never in a transaction that it joined. Whatever
-	// the function does outside of the transaction is repeated.
+	// so only after every branch is rolled back, for which it waits up to Timeout, and never in a transaction that it
+	// joined. Whatever the function does outside of the transaction is repeated.
 	Retries int
 	// RetryFor names the errors that are retried. Empty means ErrLockConflict.
 	RetryFor []ErrorRule
@@ -128,6 +128,8 @@ type Tx struct {
 	commitSent atomic.Bool
 	// aborted: the coordinator has confirmed that the transaction rolls back.
 	aborted atomic.Bool
+	// undoing: at that time some branches had not been rolled back yet.
+	undoing atomic.Bool
 	// notified: the hooks know the decision. completed: they and the guard know of the end.
 	notified, completed atomic.Bool
 	exit                func(error) // the guard's
@@ -288,13 +290,13 @@ func (t *Tx) setRollbackOnly(cause error) bool {
 func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
-	err := t.commit(ctx)
+	err := t.commit(ctx, t.requestCommit)
 	t.complete(ctx, err)
 	return err
 }
 
-// commit is Commit without the completion hooks.
-func (t *Tx) commit(ctx context.Context) error {
+// commit is Commit without the completion hooks. request asks the coordinator.
+func (t *Tx) commit(ctx context.Context, request func(context.Context) error) error {
 	if !t.commitSent.Load() {
 		if err := t.prepare(ctx); err != nil {
 			err = errors.Join(err, t.rollback(ctx, err))
@@ -302,8 +304,11 @@ func (t *Tx) commit(ctx context.Context) error {
 			return err
 		}
 	}
-	err := t.requestCommit(ctx)
-	t.aborted.Store(errors.Is(err, ErrRolledBack))
+	err := request(ctx)
+	if outcome, ok := errors.AsType[*Outcome](err); ok {
+		t.aborted.Store(errors.Is(outcome, ErrRolledBack))
+		t.undoing.Store(rollbackInProgress(outcome.Status))
+	}
 	if !t.commitSent.Load() && errors.Is(err, ErrUnavailable) {
 		t.unprepare()
 	} else {
@@ -333,6 +338,36 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 	}
 	return fmt.Errorf("commit of %s: %w", t.xid, err)
+}
+
+// requestLastCommit is requestCommit for Run, whose caller cannot ask again. If ctx ends the request, it still ends the
+// transaction, whose rows would otherwise stay locked until the time-out.
+func (t *Tx) requestLastCommit(ctx context.Context) error {
+	err := t.requestCommit(ctx)
+	switch {
+	case err == nil, ctx.Err() == nil, errors.As(err, new(*Outcome)):
+		return err
+	case !t.commitSent.Load():
+		return errors.Join(err, t.rollback(ctx, err))
+	case time.Until(t.deadline()) <= rollbackWait: // as after a deadline of ctx: the time-out is just as quick
+		return err
+	}
+	// The request may still arrive, so it is repeated: not every coordinator orders a commit and a rollback that race.
+	ctx, cancel := withGracePeriod(ctx)
+	defer cancel()
+	var again error
+	switch status, failed := t.manager.coordinator.Status(ctx, t.xid); { // unlike a commit, it does not wait for phase two
+	case failed != nil, status == protocol.StatusFinished:
+		return err
+	case status == protocol.StatusBegin:
+		again = t.requestCommit(ctx)
+	default:
+		again = commitOutcome(t.xid, status)
+	}
+	if errors.Is(again, ErrOutcomeUnknown) {
+		return err
+	}
+	return again
 }
 
 // certainlyNotCommitted reads the error of a commit request.
@@ -380,6 +415,7 @@ func (t *Tx) rollback(ctx context.Context, cause error) error {
 	status, conflict, err := rollback(t.manager.withCause(ctx, cause), t.manager.coordinator, t.xid, t.commitSent.Load())
 	t.conflict = conflict
 	t.aborted.Store(err == nil)
+	t.undoing.Store(rollbackInProgress(status))
 	t.end()
 	t.rolledBack(ctx, status, err)
 	return err
