@@ -3,8 +3,8 @@ module github.com/qiao-tx/qiao/test/seatago
 go 1.26.0
 
 require (
-	github.com/go-sql-driver/mysql v1.10.1
-	github.com/jackc/pgx/v5 v5.12.0
+	github.com/go-sql-driver/mysql v1.11.0
+	github.com/jackc/pgx/v5 v5.13.0
 	github.com/qiao-tx/qiao v0.0.0-20261221204340-3aedfbf4701d
 	github.com/seata/seata-go v1.2.0
 	github.com/stretchr/testify v1.12.1
