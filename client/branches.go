@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -24,6 +25,14 @@ const preventCommitWait = 5 * time.Second
 // (io.seata.server.storage.file.lock.FileLocker).
 const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
 
+// withHoldsLocks adds that hint to a branch's application data, unless the data is the application's own.
+func withHoldsLocks(data string) string {
+	if strings.HasPrefix(data, `{"qiao-`) {
+		return data[:len(data)-1] + "," + holdsLocks[1:]
+	}
+	return cmp.Or(data, holdsLocks)
+}
+
 // branches is the Client as a rm.Coordinator.
 type branches struct{ c *Client }
 
@@ -36,6 +45,9 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	}
 	if strings.Contains(r.ID(), ",") {
 		return fmt.Errorf("%s %q: a resource id must not contain a comma, which separates ids on the wire", op, protocol.HideCredentials(r.ID()))
+	}
+	if aware, ok := r.(rm.ApplicationAware); ok {
+		aware.SetApplicationID(c.identity().ApplicationID)
 	}
 	if err := c.resources.Add(r); err != nil {
 		return fmt.Errorf("%s: %w", op, err)
@@ -104,9 +116,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	if r.LockKey != "" {
 		question.wait, question.shared = b.wait(r.Wait), r.Shared
 	}
-	if r.HoldsLocks && r.ApplicationData == "" {
+	if r.HoldsLocks {
 		hinted := message
-		hinted.ApplicationData = holdsLocks
+		hinted.ApplicationData = withHoldsLocks(r.ApplicationData)
 		question.forQiao = &hinted
 	}
 	answer, err := b.call(ctx, "register branch", question)

@@ -117,6 +117,12 @@ type DatabaseTeller interface {
 	DatabaseID() string
 }
 
+// ApplicationAware is a Resource that needs to know which application it belongs to.
+type ApplicationAware interface {
+	// SetApplicationID is called by RegisterResource, before the resource can get a phase-two request.
+	SetApplicationID(id string)
+}
+
 // UndoCleaner is a Resource that keeps undo logs.
 type UndoCleaner interface {
 	// DeleteUndo removes undo logs that are older than age.

@@ -18,7 +18,7 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 // record that Java alone can read, and any error of the database, is retryable; rows that others changed are not. When
 // ctx ends first, the work goes on, and the next call waits for the same.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	return r.rollbacks.Rollback(ctx, b)
+	return r.rollbacks.Rollback(ctx, b, r.origin)
 }
 
 // DeleteUndo deletes the undo records that are older than age, in batches. It may be repeated.

@@ -26,10 +26,10 @@ import (
 
 // Resource is a database as the coordinator knows it.
 type Resource struct {
-	cfg        Config
-	source     *exec.Source
-	databaseID string
-	connector  driver.Connector
+	cfg       Config
+	source    *exec.Source
+	origin    rollback.Origin
+	connector driver.Connector
 	// conns is nil without MaxConns. sample shows what the driver's connections can do, and is closed.
 	conns  *connPool
 	sample driver.Conn
@@ -37,13 +37,16 @@ type Resource struct {
 	pool      *sidepool.Pool
 	rollbacks *rollback.Runner
 	closed    atomic.Bool
+	// named keeps a later registration from changing the origin while it is in use.
+	named sync.Once
 }
 
 var (
-	_ rm.Resource       = (*Resource)(nil)
-	_ rm.UndoCleaner    = (*Resource)(nil)
-	_ rm.Closable       = (*Resource)(nil)
-	_ rm.DatabaseTeller = (*Resource)(nil)
+	_ rm.Resource         = (*Resource)(nil)
+	_ rm.UndoCleaner      = (*Resource)(nil)
+	_ rm.ApplicationAware = (*Resource)(nil)
+	_ rm.Closable         = (*Resource)(nil)
+	_ rm.DatabaseTeller   = (*Resource)(nil)
 )
 
 // ID is the resource id.
@@ -51,7 +54,17 @@ func (r *Resource) ID() string { return r.source.ResourceID }
 
 // DatabaseID implements rm.DatabaseTeller: it is made of what the server says of itself and of undo_log, so that services
 // that write the server's address differently have the same.
-func (r *Resource) DatabaseID() string { return r.databaseID }
+func (r *Resource) DatabaseID() string {
+	if r.source.Dialect.Capabilities().Embedded {
+		return "" // it has no address that could be written in two ways
+	}
+	return r.origin.Server
+}
+
+// SetApplicationID implements rm.ApplicationAware.
+func (r *Resource) SetApplicationID(id string) {
+	r.named.Do(func() { r.origin.Application = rollback.HashApplication(id) })
+}
 
 // BranchType is AT.
 func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeAT }
@@ -116,6 +129,8 @@ func (r *Resource) open(ctx context.Context) (err error) {
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		return fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err)
 	}
+	r.named.Do(func() {})
+	s.BranchData = r.origin.ApplicationData()
 	return nil
 }
 
@@ -126,9 +141,12 @@ func (r *Resource) probe(ctx context.Context) error {
 	}
 	return r.pool.Do(ctx, func(s *sidepool.Session) error {
 		id, err := r.source.Dialect.Open(ctx, s, r.cfg.ResourceID)
-		r.source.ResourceID, r.databaseID = id.ResourceID, id.DatabaseID
-		if err != nil || !r.source.Dialect.Capabilities().Pipelining {
+		if err != nil {
 			return err
+		}
+		r.source.ResourceID, r.origin.Fingerprint = id, r.source.Dialect.Fingerprint(ctx, s)
+		if !r.source.Dialect.Capabilities().Pipelining {
+			return nil
 		}
 		err = s.Raw(func(conn any) error { return pipeline.Check(ctx, conn) })
 		if r.source.Pipelining = err == nil; err != nil {

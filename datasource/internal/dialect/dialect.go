@@ -20,19 +20,23 @@ type Dialect interface {
 	Settings
 	PhaseTwo
 
-	// Open checks that the database can take part, and probes its capabilities. resourceID may be empty.
-	Open(ctx context.Context, s Session, resourceID string) (Identity, error)
+	// Open checks that the database can take part, and probes its capabilities. It returns the resource ID, which it
+	// derives if the given one is empty.
+	Open(ctx context.Context, s Session, resourceID string) (string, error)
+	// Fingerprint asks a session, outside of a transaction, which database it is on.
+	Fingerprint(ctx context.Context, s Session) Fingerprint
 	// ResourceIDForm shows what a resource ID looks like. It is empty if Open can derive one.
 	ResourceIDForm() string
 	// Classify returns what an error of the driver means. It accepts nil.
 	Classify(err error) Class
 }
 
-// Identity names a database.
-type Identity struct {
-	ResourceID string
-	// DatabaseID is equal for all addresses of one database, and empty if the server does not say.
-	DatabaseID string
+// Fingerprint identifies a database, whatever its address. A part is empty if the server does not say.
+type Fingerprint struct {
+	// Server is shared by no two databases. A restart or a fail-over may change it.
+	Server string `json:"server,omitempty"`
+	// Lineage survives both, but copies of the database's files share it.
+	Lineage string `json:"lineage,omitempty"`
 }
 
 // Syntax parses and renders SQL. It does no I/O, so the planner can use it.

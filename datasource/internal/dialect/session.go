@@ -47,9 +47,9 @@ func QueryText(ctx context.Context, s Session, query string, args ...any) (strin
 	return Text(rows[0][0]), nil
 }
 
-// DatabaseID hashes the answer to a query for what no two databases have in common. It returns "" for a proxy, or
+// HashAnswer hashes the answer to a query, for a Fingerprint. It returns "" for a proxy, or
 // another server that only speaks the language.
-func DatabaseID(ctx context.Context, s Session, query string) string {
+func HashAnswer(ctx context.Context, s Session, query string) string {
 	answer, err := QueryText(ctx, s, query)
 	if err != nil || answer == "" {
 		return ""

@@ -27,6 +27,8 @@ type Source struct {
 	// Side is for reads that must stay out of the application's transaction.
 	Side *sidepool.Pool
 	Log  *slog.Logger
+	// BranchData is the application data of its branches.
+	BranchData string
 
 	GlobalLocks bool
 	// EmptyLocks has the settings by which lock keys are written.

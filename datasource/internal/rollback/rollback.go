@@ -38,10 +38,17 @@ func New(d dialect.Dialect, pool *sidepool.Pool, log *undolog.Log, tables *meta.
 func (r *Runner) Close() { r.attempts.close() }
 
 // Rollback undoes a branch in one local transaction, or proves that there is nothing to undo. It is idempotent. If ctx
-// ends first, the work goes on, and the next call waits for it.
-func (r *Runner) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+// ends first, the work goes on, and the next call waits for it. own is the origin of this service's branches.
+func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protocol.BranchStatus, error) {
 	key := undolog.Key{XID: b.XID, BranchID: b.ID}
-	switch err := r.attempts.do(ctx, key, func(ctx context.Context) error { return r.run(ctx, key) }); {
+	err := r.attempts.do(ctx, key, func(ctx context.Context) error {
+		wouldSee, err := r.wouldSeeRecord(ctx, own, b.ApplicationData)
+		if err != nil {
+			return err
+		}
+		return r.run(ctx, key, wouldSee)
+	})
+	switch {
 	case err == nil:
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case errors.Is(err, ErrDirty), errors.Is(err, errUnaccounted), errors.Is(err, undo.ErrUndecodable):
@@ -51,12 +58,15 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStat
 	}
 }
 
-func (r *Runner) run(ctx context.Context, key undolog.Key) (err error) {
+func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
 	for attempt := range maxAttempts {
 		tx := &transaction{how: r.dialect.Restoration(), cache: r.tables, log: r.log, xid: key.XID, optimistic: optimistic}
 		err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
 			record, err := r.log.Take(ctx, s, key)
+			if err == nil && record == nil && !wouldSeeRecord {
+				return errOtherDatabase
+			}
 			if err != nil || record == nil {
 				return err
 			}

@@ -53,16 +53,16 @@ func (*Dialect) ResourceIDForm() string               { return "jdbc:mysql://hos
 // insertReturns matches MariaDB from 10.5 on.
 var insertReturns = regexp.MustCompile(`^(5\.5\.5-)?(10\.([5-9]|\d\d)|1[1-9]|[2-9]\d)\..*MariaDB`)
 
-func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (id dialect.Identity, err error) {
+func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	d.probeIsolation(ctx, s)
 	d.probeSync(ctx, s)
 	// ShardingSphere-Proxy answers a query that begins with DATABASE() by itself, with this column only.
 	rows, err := s.Query(ctx, "SELECT @@lower_case_table_names, DATABASE(), VERSION()")
 	if err != nil {
-		return id, fmt.Errorf("ask for the current database: %w", err)
+		return "", fmt.Errorf("ask for the current database: %w", err)
 	}
 	if d.database = dialect.Text(rows[0][1]); d.database == "" {
-		return id, errors.New("the data source names no database: put it behind the address, …)/database")
+		return "", errors.New("the data source names no database: put it behind the address, …)/database")
 	}
 	d.foldsNames = dialect.Text(rows[0][0]) != "0"
 	d.caps.CatalogSnapshots = !strings.Contains(dialect.Text(rows[0][2]), "MariaDB")
@@ -73,11 +73,14 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
+	return resourceID, nil
+}
 
+func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
 	// A copy of a server's files differs from the original only in its host name.
-	return dialect.Identity{ResourceID: resourceID, DatabaseID: dialect.DatabaseID(ctx, s,
+	return dialect.Fingerprint{Server: dialect.HashAnswer(ctx, s,
 		"SELECT CONCAT_WS(' ', @@hostname, @@port, @@datadir, table_schema, UNIX_TIMESTAMP(create_time)) "+
-			"FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'undo_log' AND create_time IS NOT NULL")}, nil
+			"FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'undo_log' AND create_time IS NOT NULL")}
 }
 
 func (d *Dialect) isDatabase(name string) bool {

@@ -40,31 +40,39 @@ func (*Dialect) ResourceIDForm() string               { return "jdbc:postgresql:
 // oldestVersion is the oldest whose catalogue package meta can read.
 const oldestVersion = 12
 
-func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (id dialect.Identity, err error) {
+func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	rows, err := s.Query(ctx, "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings'), "+
 		"current_setting('server_encoding')")
 	if err != nil {
-		return id, fmt.Errorf("ask for the server's settings: %w", err)
+		return "", fmt.Errorf("ask for the server's settings: %w", err)
 	}
 	version, err := dialect.Int(rows[0][0])
 	switch version /= 10000; {
 	case err != nil:
-		return id, fmt.Errorf("ask for the server's version: %w", err)
+		return "", fmt.Errorf("ask for the server's version: %w", err)
 	case version < oldestVersion:
-		return id, fmt.Errorf("the server is PostgreSQL %d: AT needs %d at least", version, oldestVersion)
+		return "", fmt.Errorf("the server is PostgreSQL %d: AT needs %d at least", version, oldestVersion)
 	case dialect.Text(rows[0][1]) != "on":
-		return id, errors.New("standard_conforming_strings is off, so strings end elsewhere than SQL says: " +
+		return "", errors.New("standard_conforming_strings is off, so strings end elsewhere than SQL says: " +
 			"set it to on, for the database or in the DSN")
 	case dialect.Text(rows[0][2]) != "UTF8":
-		return id, fmt.Errorf("the database is encoded in %s: AT needs UTF8", dialect.Text(rows[0][2]))
+		return "", fmt.Errorf("the database is encoded in %s: AT needs UTF8", dialect.Text(rows[0][2]))
 	}
 	d.caps.MergeReturns, d.caps.ReturnsOld = version >= 17, version >= 18
 	// Pgpool-II routes the statements of a batch to different servers, and may then hang. Only it knows this command.
 	_, unknown := s.Exec(ctx, "SHOW pool_version")
 	d.caps.Pipelining = unknown != nil
-	// A copy of a server's files differs from the original only in the time of its start.
-	return dialect.Identity{ResourceID: resourceID, DatabaseID: dialect.DatabaseID(ctx, s, "SELECT concat_ws(' ', "+
-		"extract(epoch FROM pg_postmaster_start_time()), current_database(), current_schema(), to_regclass('undo_log')::oid)")}, nil
+	return resourceID, nil
+}
+
+func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
+	return dialect.Fingerprint{
+		// A copy of a server's files differs from the original only in the time of its start.
+		Server: dialect.HashAnswer(ctx, s, "SELECT concat_ws(' ', "+
+			"extract(epoch FROM pg_postmaster_start_time()), current_database(), current_schema(), to_regclass('undo_log')::oid)"),
+		Lineage: dialect.HashAnswer(ctx, s,
+			"SELECT concat_ws(' ', system_identifier, to_regclass('undo_log')::oid) FROM pg_catalog.pg_control_system()"),
+	}
 }
 
 var _ dialect.ProxyDetector = (*Dialect)(nil)

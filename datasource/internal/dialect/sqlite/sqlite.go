@@ -39,15 +39,15 @@ var escapeID = strings.NewReplacer("%", "%25", ",", "%2C")
 
 // Open derives the resource ID from the file's path and an ID in the file. The ID distinguishes equal paths on two
 // hosts, and the path a copy from its original.
-func (*Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (id dialect.Identity, err error) {
+func (*Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	path, err := dialect.QueryText(ctx, s, "SELECT file FROM pragma_database_list WHERE name = 'main'")
 	switch {
 	case err != nil:
-		return id, fmt.Errorf("ask for the database's file: %w", err)
+		return "", fmt.Errorf("ask for the database's file: %w", err)
 	case path == "":
-		return id, dialect.ErrInMemory
+		return "", dialect.ErrInMemory
 	case resourceID != "":
-		return dialect.Identity{ResourceID: resourceID}, nil
+		return resourceID, nil
 	}
 	if resolved, err := filepath.EvalSymlinks(path); err == nil {
 		path = resolved
@@ -57,10 +57,16 @@ func (*Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) 
 		err = fmt.Errorf("the table qiao_resource has %d rows, want one with an id", len(rows))
 	}
 	if err != nil {
-		return id, fmt.Errorf("%w: %w; %s", dialect.ErrNoUndoTable, err, dialect.CreateTables)
+		return "", fmt.Errorf("%w: %w; %s", dialect.ErrNoUndoTable, err, dialect.CreateTables)
 	}
-	id.ResourceID = "jdbc:sqlite:" + escapeID.Replace(filepath.ToSlash(path)) + "?id=" + dialect.Text(rows[0][0])
-	return id, nil
+	return "jdbc:sqlite:" + escapeID.Replace(filepath.ToSlash(path)) + "?id=" + dialect.Text(rows[0][0]), nil
+}
+
+func (*Dialect) Fingerprint(ctx context.Context, s dialect.Session) dialect.Fingerprint {
+	return dialect.Fingerprint{
+		Server:  dialect.HashAnswer(ctx, s, "SELECT d.file || r.id FROM pragma_database_list AS d, qiao_resource AS r WHERE d.name = 'main'"),
+		Lineage: dialect.HashAnswer(ctx, s, "SELECT id FROM qiao_resource"),
+	}
 }
 
 // Primary result codes.
