@@ -4,9 +4,9 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strconv"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/placeholder"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/script/ddl"
@@ -86,16 +86,7 @@ func (d database) sql(statement string) string {
 	if d.driver != "pgx" {
 		return statement
 	}
-	var b strings.Builder
-	n := 0
-	for part := range strings.SplitSeq(statement, "?") {
-		if n > 0 {
-			b.WriteString("$" + strconv.Itoa(n))
-		}
-		b.WriteString(part)
-		n++
-	}
-	return b.String()
+	return placeholder.Number(statement)
 }
 
 // in returns the list of placeholders for the values, and these as arguments.

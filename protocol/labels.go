@@ -1,6 +1,10 @@
 package protocol
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/qiao-tx/qiao/internal/clip"
+)
 
 // Limits of HeadBusinessKey and HeadCause, in bytes.
 const (
@@ -11,8 +15,5 @@ const (
 // Truncate returns text as valid UTF-8 of at most limit bytes, which must be 3 or more. A text that was cut ends
 // with "…".
 func Truncate(text string, limit int) string {
-	if text = strings.ToValidUTF8(text, "\uFFFD"); len(text) <= limit {
-		return text
-	}
-	return strings.ToValidUTF8(text[:limit-len("…")], "") + "…"
+	return clip.Ellipsis(strings.ToValidUTF8(text, "\uFFFD"), limit)
 }

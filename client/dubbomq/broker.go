@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client/internal/remoting"
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // rewind covers the messages that were sent while their receiver started.
@@ -102,9 +103,7 @@ func retry(ctx context.Context, f func() error) error {
 		if err == nil {
 			return nil
 		}
-		select {
-		case <-time.After(backoff.Delay(attempt, 50*time.Millisecond, 500*time.Millisecond)):
-		case <-ctx.Done():
+		if sleep.For(ctx, backoff.Delay(attempt, 50*time.Millisecond, 500*time.Millisecond)) != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}

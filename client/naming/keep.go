@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // RequestWait bounds one request to a registry or a configuration centre, with the connection if there is none.
@@ -47,12 +48,7 @@ func Keep(ctx context.Context, state func(error), list func(ctx context.Context,
 // jitter so that nodes and clients do not retry in step.
 func Pause(ctx context.Context, n int) {
 	d := backoff.Delay(n, firstPause, lastPause)
-	timer := time.NewTimer(d/2 + rand.N(d))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
+	_ = sleep.For(ctx, d/2+rand.N(d))
 }
 
 // Renew calls renew after each interval, until it fails or ctx ends.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -66,7 +67,7 @@ func operatorName() string {
 const maxCell = 60
 
 // cell is a text for a column of a table.
-func cell(text string) string { return display.OrDash(display.Truncate(text, maxCell)) }
+func cell(text string) string { return display.OrDash(clip.EllipsisRunes(text, maxCell)) }
 
 // isGone reports whether a server knows no such transaction, and isUnavailable whether it may know that later.
 func isGone(err error) bool        { return hasCode(err, operator.CodeNotFound) }

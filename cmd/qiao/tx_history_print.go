@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -28,7 +29,7 @@ func printHistory(out io.Writer, page *operator.History) {
 	i := -1
 	for row := range strings.Lines(table.String()) {
 		if fmt.Fprint(out, row); i >= 0 && page.Items[i].Cause != "" {
-			fmt.Fprintf(out, "    %s\n", display.Escape(display.Truncate(page.Items[i].Cause, 400)))
+			fmt.Fprintf(out, "    %s\n", display.Escape(clip.EllipsisRunes(page.Items[i].Cause, 400)))
 		}
 		i++
 	}

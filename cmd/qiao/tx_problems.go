@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/server/operator"
 )
@@ -54,7 +55,7 @@ func printProblems(out io.Writer, problems operator.Problems) {
 // headline is the first line of a reason, ready to print.
 func headline(reason string) string {
 	first, _, _ := strings.Cut(reason, "\n")
-	return display.Escape(display.Truncate(first, 400))
+	return display.Escape(clip.EllipsisRunes(first, 400))
 }
 
 func newRepairSQLCommand() *cobra.Command {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -97,7 +98,7 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 		if !errors.Is(err, rm.ErrLockConflict) || time.Now().After(end) {
 			return err
 		}
-		if err := pause(ctx, tablePoll); err != nil {
+		if err := sleep.For(ctx, tablePoll); err != nil {
 			return err
 		}
 	}

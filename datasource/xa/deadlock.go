@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // probeInterval is how long a statement runs before, and between, looks at what it waits for.
@@ -69,7 +70,7 @@ func (w *waiter) run(ctx context.Context) (strongest verdict) {
 			cancel()
 		}
 		strongest = max(strongest, v)
-		if pause(ctx, probeInterval) != nil {
+		if sleep.For(ctx, probeInterval) != nil {
 			return strongest
 		}
 	}

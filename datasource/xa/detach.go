@@ -5,6 +5,8 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // errDetached is for a sql.Conn. Another session beneath it would silently lack the database, variables, temporary
@@ -34,7 +36,7 @@ func (c *conn) reattach(ctx context.Context) error {
 			c.detached = false
 			c.closeStale()
 		default:
-			if err := pause(ctx, pollWait); err != nil {
+			if err := sleep.For(ctx, pollWait); err != nil {
 				return err
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // Numbers of MySQL's errors.
@@ -292,7 +293,7 @@ func (d *mysqlDatabase) makeDurable(ctx context.Context, s querier) error {
 		}
 		return nil
 	}
-	return pause(ctx, d.logDelay)
+	return sleep.For(ctx, d.logDelay)
 }
 
 func (d *mysqlDatabase) prepared(ctx context.Context, s querier) ([]name, error) {

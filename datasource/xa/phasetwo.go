@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -219,7 +220,7 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 			case late:
 				return r.evict(ctx, s, order, where)
 			}
-			if err := pause(ctx, pollWait); err != nil {
+			if err := sleep.For(ctx, pollWait); err != nil {
 				return fmt.Errorf("%w: %w", errHeld, err)
 			}
 		}
@@ -248,7 +249,7 @@ func (r *Resource) findOrigin(ctx context.Context, s querier, order rm.Branch, k
 		return presenceUnknown, fmt.Errorf("look for the session of phase one: %w", err)
 	}
 	if where == gone && r.db.attached() {
-		err = pause(ctx, detachWait)
+		err = sleep.For(ctx, detachWait)
 	}
 	return where, err
 }
@@ -297,16 +298,6 @@ func (r *Resource) listed(ctx context.Context, s querier, n name) (bool, error) 
 		return false, fmt.Errorf("list the prepared branches: %w", err)
 	}
 	return slices.Contains(names, n), errNotFound
-}
-
-// pause waits between two looks.
-func pause(ctx context.Context, wait time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(wait):
-		return nil
-	}
 }
 
 // ensureRolledBack rolls back a branch that may or may not have been prepared.

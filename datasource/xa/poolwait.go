@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // askAfter is how long a statement runs before the database is asked whom it waits for.
@@ -55,7 +56,7 @@ func (t *localTx) interruptWhile(running context.Context, started <-chan struct{
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(running), cleanupWait)
 		t.conn.res.interrupt(ctx, t.branch)
 		cancel()
-		_ = pause(running, wait)
+		_ = sleep.For(running, wait)
 	}
 }
 

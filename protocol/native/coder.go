@@ -3,8 +3,8 @@ package native
 import (
 	"encoding/binary"
 	"fmt"
-	"unicode/utf8"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -137,12 +137,8 @@ func (c *coder) str16(s *string) {
 // cut16 is str16 that shortens a text that is too long instead of failing.
 func (c *coder) cut16(s *string) {
 	t := *s
-	if c.encoding && len(t) > MaxText {
-		end := MaxText
-		for end > 0 && !utf8.RuneStart(t[end]) {
-			end--
-		}
-		t = t[:end]
+	if c.encoding {
+		t = clip.Prefix(t, MaxText)
 	}
 	c.str16(&t)
 	if !c.encoding {

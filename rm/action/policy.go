@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -74,7 +75,7 @@ func (p Policy) retry(ctx context.Context, started time.Time, fn func(context.Co
 		if err == nil || errors.As(err, &final) {
 			return err
 		}
-		if attempt >= p.Retry.Attempts || !pause(ctx, backoff.Delay(attempt-1, first, math.MaxInt64)) {
+		if attempt >= p.Retry.Attempts || sleep.For(ctx, backoff.Delay(attempt-1, first, math.MaxInt64)) != nil {
 			return p.applyGiveUp(err, started)
 		}
 	}
@@ -95,18 +96,6 @@ func (p Policy) applyGiveUp(err error, started time.Time) error {
 		return Unretryable(fmt.Errorf("given up %v after the try: %w", age.Round(time.Millisecond), err))
 	}
 	return err
-}
-
-// pause waits, and returns false when ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 type unretryable struct{ error }

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
@@ -37,8 +38,7 @@ const (
 const maxFields = 4000
 
 func fieldsOf(t reflect.Type) string {
-	text := strings.Join(exactjson.Fields(t), ",")
-	return strings.ToValidUTF8(text[:min(len(text), maxFields)], "")
+	return clip.Bytes(strings.Join(exactjson.Fields(t), ","), maxFields)
 }
 
 var mainPackage = sync.OnceValue(func() string {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -122,14 +123,7 @@ func isPermanent(err error) bool {
 }
 
 // Sleep waits, and reports whether the time has passed before ctx ended.
-func Sleep(ctx context.Context, wait time.Duration) bool {
-	select {
-	case <-time.After(wait):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func Sleep(ctx context.Context, wait time.Duration) bool { return sleep.For(ctx, wait) == nil }
 
 // safeLength is a Length that fits into every log.
 const safeLength = 10_000

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"unicode/utf16"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/exactjson"
 	"github.com/qiao-tx/qiao/saga/internal/fromtext"
 )
@@ -106,7 +107,7 @@ func Describe(v any) string {
 		return "null"
 	case string:
 		if len(v) > 40 {
-			return strconv.Quote(strings.ToValidUTF8(v[:40], "")) + "…"
+			return strconv.Quote(clip.Bytes(v, 40)) + "…"
 		}
 		return strconv.Quote(v)
 	case []any:

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/statelang"
 )
@@ -90,14 +91,6 @@ func (d *drawing) head(m *statelang.Machine, p Progress) {
 	d.b.WriteByte('\n')
 }
 
-// short cuts a text to n characters.
-func short(s string, n int) string {
-	if utf8.RuneCountInString(s) <= n {
-		return s
-	}
-	return string([]rune(s)[:n-1]) + "…"
-}
-
 // exceptions names what a Catch takes, by the last parts of the class names.
 func exceptions(classes []string) string {
 	names := make([]string, len(classes))
@@ -140,10 +133,10 @@ func (d *drawing) node(n *node) {
 		fmt.Fprintf(&d.b, `<rect class=%s x="%.1f" y="%.1f" width="%.1f" height="%.1f" rx="7"/>`, quote(class), n.x-n.w/2, n.y-n.h/2, n.w, n.h)
 	}
 	if note == "" {
-		fmt.Fprintf(&d.b, `<text x="%.1f" y="%.1f">%s</text>`, n.x, n.y+4.5, html.EscapeString(short(s.Name, 24)))
+		fmt.Fprintf(&d.b, `<text x="%.1f" y="%.1f">%s</text>`, n.x, n.y+4.5, html.EscapeString(clip.EllipsisRunes(s.Name, 24)))
 	} else {
-		fmt.Fprintf(&d.b, `<text x="%.1f" y="%.1f">%s</text>`, n.x, n.y-3, html.EscapeString(short(s.Name, 24)))
-		fmt.Fprintf(&d.b, `<text class="small" x="%.1f" y="%.1f">%s</text>`, n.x, n.y+13, html.EscapeString(short(note, 28)))
+		fmt.Fprintf(&d.b, `<text x="%.1f" y="%.1f">%s</text>`, n.x, n.y-3, html.EscapeString(clip.EllipsisRunes(s.Name, 24)))
+		fmt.Fprintf(&d.b, `<text class="small" x="%.1f" y="%.1f">%s</text>`, n.x, n.y+13, html.EscapeString(clip.EllipsisRunes(note, 28)))
 	}
 	d.b.WriteString("</g>\n")
 }
@@ -275,7 +268,7 @@ func (d *drawing) label(e *edge) {
 	if len(e.bends) > 0 {
 		to = e.bends[0]
 	}
-	text := short(e.label, 26)
+	text := clip.EllipsisRunes(e.label, 26)
 	x := e.from.x + (to.x-e.from.x)*0.5
 	y := (e.from.y+e.from.h/2)*0.5 + (to.y-to.h/2)*0.5
 	w := float64(utf8.RuneCountInString(text))*5.9 + 6

@@ -2,9 +2,9 @@ package javaerror
 
 import (
 	"fmt"
-	"strings"
 	"unicode/utf8"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -27,10 +27,10 @@ func Fit(f *machine.Failure, limit int) *machine.Failure {
 	if size <= limit || len(Encode(&own)) <= limit {
 		return &own
 	}
-	own.Class = truncate(f.Class, maxName)
+	own.Class = clip.Bytes(f.Class, maxName)
 	own.Also = nil
 	for _, name := range f.Also[:min(len(f.Also), maxNames)] {
-		own.Also = append(own.Also, truncate(name, maxName))
+		own.Also = append(own.Also, clip.Bytes(name, maxName))
 	}
 	if over := len(Encode(&own)) - limit; over > 0 {
 		note := fmt.Sprintf(" … (%d bytes in all)", len(f.Message))
@@ -56,12 +56,4 @@ func valid(text string) string {
 		return text
 	}
 	return string([]rune(text))
-}
-
-// truncate returns the first n bytes of a text, or fewer to end with a whole character.
-func truncate(text string, n int) string {
-	if len(text) <= n {
-		return text
-	}
-	return strings.ToValidUTF8(text[:n], "")
 }

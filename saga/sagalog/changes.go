@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/javaerror"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -215,10 +216,10 @@ func (l *changeList) endParams(i *machine.Instance) any {
 	for n := 1; text != ""; n++ {
 		piece := text
 		if len(piece) > l.s.limits.packet/2 {
-			piece = shortened(piece, len(piece)-l.s.limits.packet/2)
+			piece = clip.Prefix(piece, l.s.limits.packet/2)
 		}
 		for over, _ := w.excess(piece); over > 0; over, _ = w.excess(piece) {
-			piece = shortened(piece, over)
+			piece = clip.Prefix(piece, len(piece)-over)
 		}
 		text = text[len(piece):]
 		l.add(insertRow, nil, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,

@@ -6,6 +6,8 @@ import (
 	"math"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/qiao-tx/qiao/internal/clip"
 )
 
 // limits are the sizes and characters that the tables accept. They are read when the store opens, as the columns may
@@ -152,18 +154,9 @@ func (r *limits) fitLabel(column, text string) string {
 	}, text)
 	w := r.columns[column]
 	for n, _ := w.excess(text); n > 0; n, _ = w.excess(text) {
-		text = shortened(text, n)
+		text = clip.Prefix(text, len(text)-n)
 	}
 	return text
-}
-
-// shortened takes n bytes or more off the end of a text.
-func shortened(text string, n int) string {
-	end := max(len(text)-n, 0)
-	for end > 0 && !utf8.RuneStart(text[end]) {
-		end--
-	}
-	return text[:end]
 }
 
 // escaped writes the characters of a JSON text that the tables may not have as escapes.

@@ -11,11 +11,12 @@ import (
 	"fmt"
 	"os"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/placeholder"
 )
 
 // Config says where a SQL store is and who uses it.
@@ -169,16 +170,7 @@ func (s *SQL) q(statement string) string {
 	if s.dialect != postgresql {
 		return statement
 	}
-	var b strings.Builder
-	n := 0
-	for _, part := range strings.SplitAfter(statement, "?") {
-		if strings.HasSuffix(part, "?") {
-			n++
-			part = part[:len(part)-1] + "$" + strconv.Itoa(n)
-		}
-		b.WriteString(part)
-	}
-	return b.String()
+	return placeholder.Number(statement)
 }
 
 const timeLayout = "2006-01-02 15:04:05.000"

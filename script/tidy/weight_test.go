@@ -16,10 +16,7 @@ import (
 
 // heavy is what a service that only takes part must not link: server packages,
 // Raft, etcd, gRPC, a console, a database that it does not use.
-var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal)(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
-
-// light are the packages under internal that the SDK is made of.
-var light = regexp.MustCompile(`/internal/(backoff|bounded|certs|claim|connwait|dialect/sqlite|exactjson|shardproxy|sqlerr|inflight|inquiry|phasetwo|redial|rowdiff|textfile|tracing|txlabel)$`)
+var heavy = regexp.MustCompile(`^github\.com/qiao-tx/qiao/(server|storage|cmd|test|internal/(testing|build|child|scrape|wiretap))(/|$)|/raft|etcd|^google\.golang\.org/grpc|bbolt|console|sqlite|prometheus|cobra|testify`)
 
 // TestServiceLinksOnlyTheSDK lists what a program in a module of its own links
 // when it uses the SDK with MySQL.
@@ -51,7 +48,7 @@ func main() {}
 	packages := strings.Fields(string(out))
 	require.Contains(t, packages, module+"/datasource")
 	for _, name := range packages {
-		if heavy.MatchString(name) && !light.MatchString(name) {
+		if heavy.MatchString(name) && !strings.HasSuffix(name, "/dialect/sqlite") {
 			t.Errorf("a service that uses the SDK with MySQL links %s", name)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
@@ -206,9 +207,7 @@ func (a *Accounts) edit(asked context.Context, r operator.Record, change func(us
 		if !errors.Is(err, storage.ErrMoved) {
 			return unavailable(err)
 		}
-		select {
-		case <-time.After(lagStep):
-		case <-ctx.Done():
+		if sleep.For(ctx, lagStep) != nil {
 			return unavailable(err)
 		}
 	}

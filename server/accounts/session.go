@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -201,9 +202,7 @@ func (a *Accounts) viewWith(ctx context.Context, has func(*view) bool) (*view, e
 		v, err = a.viewAfter(ctx, began)
 	}
 	for end := time.Now().Add(lag); err == nil && !has(v) && a.cfg.Lags && time.Now().Before(end); {
-		select {
-		case <-time.After(lagStep):
-		case <-ctx.Done():
+		if sleep.For(ctx, lagStep) != nil {
 			return nil, ctx.Err()
 		}
 		v, err = a.latest(ctx)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -69,9 +70,7 @@ func Insist(ctx context.Context, every time.Duration, write func(context.Context
 		if !errors.Is(err, storage.ErrUnavailable) && !errors.Is(err, storage.ErrUnknown) {
 			return err
 		}
-		select {
-		case <-time.After(every):
-		case <-ctx.Done():
+		if sleep.For(ctx, every) != nil {
 			return err
 		}
 	}

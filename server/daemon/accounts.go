@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/server/accounts"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/lead"
@@ -56,9 +57,7 @@ func (s *coordinatorServer) beginAccounts(ctx context.Context) {
 			}
 			return
 		}
-		select {
-		case <-time.After(catchUpEvery):
-		case <-ctx.Done():
+		if sleep.For(ctx, catchUpEvery) != nil {
 			return
 		}
 	}
@@ -84,9 +83,7 @@ func (c clusterNotes) SwapNote(ctx context.Context, old string, n storage.Note) 
 		return err
 	}
 	for end := time.Now().Add(replicationTimeout); old != n.Value && c.own.Note(n.Kind, n.Key) == old && time.Now().Before(end); {
-		select {
-		case <-time.After(5 * time.Millisecond):
-		case <-ctx.Done():
+		if sleep.For(ctx, 5*time.Millisecond) != nil {
 			return nil // it is written
 		}
 	}

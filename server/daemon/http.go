@@ -13,6 +13,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/bounded"
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/api"
 	"github.com/qiao-tx/qiao/server/callback"
@@ -97,9 +98,7 @@ func (s *coordinatorServer) noteHTTP(ctx context.Context) {
 			s.logger.Info("every node serves transactions over HTTP")
 			return
 		}
-		select {
-		case <-time.After(250 * time.Millisecond):
-		case <-ctx.Done():
+		if sleep.For(ctx, 250*time.Millisecond) != nil {
 			return
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // After the drain has been cut short, the other parts get stopGrace to end before the store is closed under them,
@@ -49,10 +51,8 @@ const stalledTimeouts = 5
 func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) {
 	applied := s.node.Role().Applied
 	for stalled := 0; stalled < stalledTimeouts; {
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, max(time.Second, s.cfg.Cluster.ElectionTimeout)) != nil {
 			return
-		case <-time.After(max(time.Second, s.cfg.Cluster.ElectionTimeout)):
 		}
 		role := s.node.Role()
 		if role.Leader == role.Name && role.Applied == applied && (role.Last > applied || s.node.Hangs()) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/history"
@@ -116,9 +117,7 @@ func (s *coordinatorServer) startWhenStoreAnswers(ctx context.Context, c *coordi
 			return err
 		}
 		s.logger.Warn("the store does not answer; the server starts when it does", "error", err)
-		select {
-		case <-time.After(storePause):
-		case <-ctx.Done():
+		if sleep.For(ctx, storePause) != nil {
 			return err
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
@@ -134,7 +135,7 @@ func (st *step) problemOf(a Answer, v verdict) Problem {
 	} else {
 		rows = ""
 	}
-	return Problem{Branch: a.BranchID, At: st.now, Status: a.Status, Text: cut(strings.TrimSpace(text), limit), Rows: rows}
+	return Problem{Branch: a.BranchID, At: st.now, Status: a.Status, Text: clip.Ellipsis(strings.TrimSpace(text), limit), Rows: rows}
 }
 
 // evidence is the text of the problems that answers brought, and of the earlier ones of
@@ -154,13 +155,5 @@ func (st *step) evidence(found []Problem, answers []Answer) string {
 		texts[i] = p.stored()
 		limit = max(limit, maxEvidence+len(p.Rows))
 	}
-	return cut(strings.Join(texts, "\n"), limit)
-}
-
-// cut shortens a text to some bytes, between two characters.
-func cut(text string, bytes int) string {
-	if len(text) <= bytes {
-		return text
-	}
-	return strings.ToValidUTF8(text[:bytes-len("…")], "") + "…"
+	return clip.Ellipsis(strings.Join(texts, "\n"), limit)
 }

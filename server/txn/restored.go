@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -36,7 +37,7 @@ func Restored(s storage.State, at time.Time) storage.State {
 	if g.Evidence != "" {
 		reason += "\n" + g.Evidence
 	}
-	g.Evidence = cut(reason, maxEvidence)
+	g.Evidence = clip.Ellipsis(reason, maxEvidence)
 	return s
 }
 

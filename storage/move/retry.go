@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -52,10 +53,8 @@ func (p *retryingStore) list(ctx context.Context, try func(heard func(n int)) er
 			return fmt.Errorf("the %s has not answered for %v; run the same command again when it does: %w", p.name, took.Round(time.Second), err)
 		}
 		p.progress.wait(p.name, err.Error())
-		select {
-		case <-ctx.Done():
+		if sleep.For(ctx, rest) != nil {
 			return errors.Join(err, ctx.Err())
-		case <-time.After(rest):
 		}
 	}
 }

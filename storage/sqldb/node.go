@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
 )
@@ -44,9 +45,7 @@ func (s *Store) join(ctx context.Context, cfg Config) (*node, error) {
 	// Before there is a lease, which does not wait.
 	unsure, err := n.java.detect(ctx, true)
 	if unsure && err == nil {
-		select {
-		case <-time.After(javaPeriod):
-		case <-ctx.Done():
+		if sleep.For(ctx, javaPeriod) != nil {
 			return nil, ctx.Err()
 		}
 		_, err = n.java.detect(ctx, false)

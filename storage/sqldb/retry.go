@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // retryingQuerier runs idempotent statements, such as reads, on the pool. If a connection breaks it retries on another,
@@ -38,10 +40,7 @@ func withRetry[T any](ctx context.Context, s *Store, ask func() (T, error)) (T, 
 func (s *Store) shouldRetry(ctx context.Context, err error, attempt int) bool {
 	switch s.dialect.failure(err) {
 	case raced:
-		select {
-		case <-time.After(time.Duration(attempt) * time.Millisecond): // they finish first
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, time.Duration(attempt)*time.Millisecond) // they finish first
 		return attempt < maxAttempts
 	case elsewhere:
 		s.closeIdleConnections()

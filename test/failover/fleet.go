@@ -14,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/scrape"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // patience bounds each wait.
@@ -184,7 +185,7 @@ func await(ctx context.Context, missing string, done func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	for !done() {
-		if err := sleep(ctx, 20*time.Millisecond); err != nil {
+		if err := sleep.For(ctx, 20*time.Millisecond); err != nil {
 			return fmt.Errorf("%s: %w", missing, err)
 		}
 	}

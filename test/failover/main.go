@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 func main() {
@@ -143,14 +145,14 @@ func run(ctx context.Context, o options, dir string, say func(string, ...any)) (
 	}
 	r = &report{callers: o.callers}
 	for range o.kills {
-		if err := sleep(ctx, o.pause); err != nil {
+		if err := sleep.For(ctx, o.pause); err != nil {
 			return nil, err
 		}
 		if err := r.loseOne(ctx, o, f, l, say); err != nil {
 			return nil, err
 		}
 	}
-	if err := sleep(ctx, o.pause); err != nil {
+	if err := sleep.For(ctx, o.pause); err != nil {
 		return nil, err
 	}
 	l.end()
@@ -194,15 +196,4 @@ func (r *report) loseOne(ctx context.Context, o options, f *fleet, l *load, say 
 		return await(ctx, "node "+lost.name+" is not ready", func() bool { return lost.ready(ctx) })
 	}
 	return f.catchUp(ctx, lost)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }

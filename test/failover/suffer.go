@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/storage/disk"
 )
 
@@ -30,7 +31,7 @@ func (f *fleet) suffer(ctx context.Context, s strike, disks string) error {
 	if err := f.strike(ctx, s.kind, struck, other, disks); err != nil {
 		return err
 	}
-	waited := sleep(ctx, s.lasts)
+	waited := sleep.For(ctx, s.lasts)
 	if err := errors.Join(waited, f.heal(ctx, disks)); err != nil {
 		return err
 	}

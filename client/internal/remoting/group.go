@@ -8,6 +8,8 @@ import (
 	"hash/crc32"
 	"slices"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 const (
@@ -28,7 +30,7 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 		defer membership.Close()
 		running := workers[int]{}
 		defer running.set(ctx, nil, nil)
-		for ok := true; ok; ok = sleep(ctx, rebalanceInterval) {
+		for ok := true; ok; ok = sleep.For(ctx, rebalanceInterval) == nil {
 			members, err := queue{membership, b.Address, t.name, 0}.join(ctx, s, id)
 			if err != nil {
 				t.warn(ctx, fmt.Errorf("join the consumer group %s (it must exist): %w", s.Group, err))
@@ -42,7 +44,7 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 }
 
 func (t *Topic) readShared(ctx context.Context, r *reader) {
-	if !sleep(ctx, handover) {
+	if sleep.For(ctx, handover) != nil {
 		return
 	}
 	if t.read(ctx, r); r.started {

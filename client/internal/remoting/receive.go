@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // pollInterval bounds the delay of a message that arrives just while the broker suspends a pull. The broker would
@@ -38,7 +40,7 @@ func (t *Topic) Follow(ctx context.Context, s Subscription) {
 func (t *Topic) eachBroker(ctx context.Context, work func(context.Context, Broker)) {
 	running := workers[Broker]{}
 	defer running.set(ctx, nil, nil)
-	for ok := true; ok; ok = sleep(ctx, retryInterval) {
+	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
 		brokers, _ := t.Brokers(ctx) // the lookup logs its failures
 		running.set(ctx, brokers, func(ctx context.Context, b Broker) {
 			t.log.Info("receiving from RocketMQ", "broker", b.Address, "topic", t.name)
@@ -79,7 +81,7 @@ type reader struct {
 }
 
 func (t *Topic) read(ctx context.Context, r *reader) {
-	for ok := true; ok; ok = sleep(ctx, retryInterval) {
+	for ok := true; ok; ok = sleep.For(ctx, retryInterval) == nil {
 		err := r.seek(ctx)
 		for err == nil && ctx.Err() == nil {
 			err = r.next(ctx)
@@ -124,7 +126,7 @@ func (r *reader) next(ctx context.Context) error {
 	if answer.Code == codeNoTopic {
 		// The first message creates it, if the broker allows that. Java's requests need it to exist.
 		r.offset = 0
-		defer sleep(ctx, retryInterval)
+		defer sleep.For(ctx, retryInterval)
 		return r.send(ctx, codeSend, Message{Body: []byte(Placeholder)})
 	}
 	next, err := strconv.ParseInt(answer.ExtFields["nextBeginOffset"], 10, 64)

@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"sync"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // Codes of requests.
@@ -80,7 +82,7 @@ func (b *Client) Topic(ctx context.Context, name string, log *slog.Logger) *Topi
 				t.warn(ctx, err)
 				interval = time.Second
 			}
-			if !sleep(ctx, interval) {
+			if sleep.For(ctx, interval) != nil {
 				return
 			}
 			err = t.updateRoute(ctx)
@@ -219,13 +221,4 @@ func (q queue) call(ctx context.Context, code int, f fields, body []byte, accept
 		return nil, fmt.Errorf("broker %s: %w", q.address, err)
 	}
 	return answer, nil
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/client/naming"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // processKey is the key of the metadata that tells processes apart which advertise the same address. Java's
@@ -114,9 +115,7 @@ func (l *registration) await(ctx context.Context, c *connection, wanted func(min
 		case time.Now().After(late):
 			return errUnchanged
 		}
-		select {
-		case <-time.After(retryDelay):
-		case <-ctx.Done():
+		if sleep.For(ctx, retryDelay) != nil {
 			return ctx.Err()
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/qiao-tx/qiao/client/naming"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 const (
@@ -248,10 +249,7 @@ func (c *connection) callWith(ctx context.Context, kind string, question any, to
 			}
 			return a, err
 		case a.ErrorCode == codeUnregistered && c.alive() && ctx.Err() == nil:
-			select {
-			case <-time.After(retryDelay):
-			case <-ctx.Done():
-			}
+			_ = sleep.For(ctx, retryDelay)
 		default:
 			if a.ErrorCode == codeUnregistered {
 				c.cancel()

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/client/rocketmq/internal/tunnel"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/loopback"
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 const (
@@ -96,10 +97,7 @@ func (f forwarder) reopen(ctx context.Context, local, coordinator string) net.Li
 		if attempt%30 == 0 && ctx.Err() == nil {
 			f.log.Warn("the port is closed until its coordinator answers", "port", local, "error", err)
 		}
-		select {
-		case <-time.After(probeInterval):
-		case <-ctx.Done():
-		}
+		_ = sleep.For(ctx, probeInterval)
 	}
 	return nil
 }

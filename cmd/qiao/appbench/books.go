@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // books compare the databases with what the callers were told.
@@ -35,7 +37,7 @@ var undoRecords = []account{{0, "undo_log", "1 - log_status"}, {1, "undo_log", "
 
 // audit waits for phase two, at most for patience, and describes the accounts that did not change by committed.
 func (b books) audit(ctx context.Context, committed []int64, patience time.Duration) (wrong []string, undo int64, err error) {
-	for deadline := time.Now().Add(patience); ; pause(ctx, 50*time.Millisecond) {
+	for deadline := time.Now().Add(patience); ; _ = sleep.For(ctx, 50*time.Millisecond) {
 		records, err := b.sums(ctx, undoRecords)
 		if err != nil {
 			return nil, 0, err

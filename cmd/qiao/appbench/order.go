@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // ErrDeclined is the error of an order that the business itself rolls back, as after a declined payment.
@@ -92,22 +94,12 @@ func (o Order) each(ctx context.Context, run func(i int, s Step) error) error {
 		if err := run(i, s); err != nil {
 			return err
 		}
-		pause(ctx, s.Pause)
+		_ = sleep.For(ctx, s.Pause)
 	}
 	if o.Declined {
 		return ErrDeclined
 	}
 	return nil
-}
-
-// pause returns early if ctx ends, which the caller's next statement then reports.
-func pause(ctx context.Context, d time.Duration) {
-	if d > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(d):
-		}
-	}
 }
 
 func inTransaction(ctx context.Context, db *sql.DB, work func(*sql.Tx) error) error {

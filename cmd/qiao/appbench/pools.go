@@ -4,8 +4,8 @@ import (
 	"context"
 	"database/sql"
 	"errors"
-	"strconv"
-	"strings"
+
+	"github.com/qiao-tx/qiao/internal/placeholder"
 )
 
 // Setup is what a service needs to know about one measurement.
@@ -52,11 +52,7 @@ func (p Pools) rebind(query string) string {
 	if p.driver != "pgx" {
 		return query
 	}
-	parts := strings.Split(query, "?")
-	for i := 1; i < len(parts); i++ {
-		parts[i] = strconv.Itoa(i) + parts[i]
-	}
-	return strings.Join(parts, "$")
+	return placeholder.Number(query)
 }
 
 // session is a *sql.DB or a *sql.Tx.

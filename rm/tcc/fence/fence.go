@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/placeholder"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -118,21 +119,8 @@ func (f *Fence) sql(statement string) string {
 	if !f.postgres {
 		return strings.ReplaceAll(statement, "@", "?")
 	}
-	var b strings.Builder
-	n := 0
-	for _, r := range statement {
-		switch r {
-		case '?':
-			n++
-			fmt.Fprintf(&b, "$%d", n)
-		case '@': // some modes of drivers send a text as a text, which is no time
-			n++
-			fmt.Fprintf(&b, "CAST(CAST($%d AS text) AS timestamp)", n)
-		default:
-			b.WriteRune(r)
-		}
-	}
-	return b.String()
+	// Some modes of drivers send a string as text, which is no timestamp.
+	return placeholder.Number(strings.ReplaceAll(statement, "@", "CAST(CAST(? AS text) AS timestamp)"))
 }
 
 // Try runs fn in a local transaction that also records the branch as tried, and

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -195,7 +196,7 @@ func (s *shop) settle(ctx context.Context) (leftovers, error) {
 		if len(left.differences()) == 0 || time.Now().After(deadline) {
 			return left, nil
 		}
-		if err := sleep(ctx, backoff.Delay(n, 50*time.Millisecond, time.Second)); err != nil {
+		if err := sleep.For(ctx, backoff.Delay(n, 50*time.Millisecond, time.Second)); err != nil {
 			return nil, err
 		}
 	}

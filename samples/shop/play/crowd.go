@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -158,10 +159,10 @@ func (c *crowd) order(ctx context.Context) {
 		c.total++
 		c.mu.Unlock()
 		if answer == failed || answer == unknown {
-			_ = sleep(ctx, failurePause) // the loop looks at ctx
+			_ = sleep.For(ctx, failurePause) // the loop looks at ctx
 		}
 		if c.cfg.Pause > 0 {
-			_ = sleep(ctx, c.cfg.Pause)
+			_ = sleep.For(ctx, c.cfg.Pause)
 		}
 	}
 }
@@ -177,7 +178,7 @@ func (c *crowd) place(ctx context.Context, o service.Order) string {
 		if !errors.As(err, &op) || op.Op != "dial" {
 			return unknown
 		}
-		_ = sleep(ctx, dialPause)
+		_ = sleep.For(ctx, dialPause)
 	}
 	return unknown
 }
@@ -226,7 +227,7 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 				return nil
 			default:
 			}
-			if sleep(ctx, 5*time.Millisecond) != nil {
+			if sleep.For(ctx, 5*time.Millisecond) != nil {
 				return nil // run says why
 			}
 		}
@@ -251,7 +252,7 @@ func (c *crowd) crash(ctx context.Context, name string) error {
 		return fmt.Errorf("kill -9 %s: %w", name, err)
 	}
 	c.say("kill -9 %s (pid %d)", name, victim.PID())
-	if sleep(ctx, downTime) != nil {
+	if sleep.For(ctx, downTime) != nil {
 		return nil // run says why
 	}
 	if err := victim.Start(ctx); err != nil {

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/scrape"
@@ -135,15 +134,4 @@ func (s *shop) metrics(ctx context.Context) (scrape.Values, error) {
 		}
 	}
 	return all, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
 }

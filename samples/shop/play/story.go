@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
 
@@ -90,7 +91,7 @@ func (s *show) perform(ctx context.Context, sc scene) ([]Order, error) {
 		orders = append(orders, o)
 		if o.Answer == failed && sc.want != failed && len(orders) < attempts {
 			fmt.Fprintf(s.out, "\norder %d  %s: %s, %s; the customer tries again (%s)\n", o.Number, o.Tale, o.Answer, o.Outcome, o.Reason)
-			if err := sleep(ctx, pause); err != nil {
+			if err := sleep.For(ctx, pause); err != nil {
 				return orders, err
 			}
 			continue
@@ -156,7 +157,7 @@ func (s *show) readyToDie(ctx context.Context, victim string) error {
 		if err := s.databases.of[victim].QueryRowContext(ctx, countUndo).Scan(&n); err != nil || n == 0 {
 			return err
 		}
-		if err := sleep(ctx, 20*time.Millisecond); err != nil {
+		if err := sleep.For(ctx, 20*time.Millisecond); err != nil {
 			return err
 		}
 	}

@@ -49,12 +49,3 @@ func Duration(d time.Duration) string {
 
 // Since formats the time that has passed since at.
 func Since(at time.Time) string { return Duration(time.Since(at)) }
-
-// Truncate shortens text to most characters, the last of which is an ellipsis.
-func Truncate(text string, most int) string {
-	runes := []rune(text)
-	if len(runes) <= most {
-		return text
-	}
-	return string(runes[:most-1]) + "…"
-}

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/dbcheck"
-	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -151,7 +151,7 @@ func (d *doctor) checkLocks(ctx context.Context, db *sql.DB) {
 			who, remedy = "a prepared branch of XA", "it ends with its global transaction"+d.oldestPrepared(ctx, db)
 		}
 		d.problem("locks", fmt.Sprintf("%s keeps others waiting for its locks in the database: %d, the longest for %s, with %s",
-			who, waiting, time.Duration(seconds)*time.Second, display.Truncate(what, 200)), remedy)
+			who, waiting, time.Duration(seconds)*time.Second, clip.EllipsisRunes(what, 200)), remedy)
 	}
 	switch err = cmp.Or(err, rows.Err()); {
 	case err != nil:

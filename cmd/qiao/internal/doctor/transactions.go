@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -71,7 +72,7 @@ func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, m
 func (d *doctor) reportGroup(g *operator.ProblemGroup) {
 	t := &g.Example
 	reason, _, _ := strings.Cut(t.Reason, "\n")
-	found := fmt.Sprintf("%s, begun %s ago: %s", t.Status, display.Since(t.Began), display.Truncate(reason, 400))
+	found := fmt.Sprintf("%s, begun %s ago: %s", t.Status, display.Since(t.Began), clip.EllipsisRunes(reason, 400))
 	switch {
 	case retries(t):
 		d.problem("services", fmt.Sprintf("%s has not carried out its orders (transactions that wait: %d); the oldest is %s",

@@ -1,0 +1,16 @@
+// Package placeholder adapts Qiao's own SQL statements to PostgreSQL.
+package placeholder
+
+import (
+	"strconv"
+	"strings"
+)
+
+// Number replaces the question marks with $1, $2 and so on. It does not parse, so it is not for users' statements.
+func Number(statement string) string {
+	parts := strings.Split(statement, "?")
+	for i := 1; i < len(parts); i++ {
+		parts[i] = strconv.Itoa(i) + parts[i]
+	}
+	return strings.Join(parts, "$")
+}
