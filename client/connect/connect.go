@@ -46,6 +46,7 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 
 // send makes a unary call in the transaction of ctx.
 func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (_ goconnect.AnyResponse, err error) {
+	restoreLate(request.Header())
 	if xid.Owner(ctx) == "" {
 		return next(ctx, request)
 	}
@@ -53,10 +54,7 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		call := inflight.StartCall(xid.FromContext(ctx), spec.Procedure)
 		defer func() { call.Done(err) }()
 	}
-	request, sent := withOwnHeader(request)
-	defer sent()
-	write(ctx, request.Header())
-	return next(ctx, request)
+	return callWithHeaders(ctx, next, request)
 }
 
 func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) goconnect.StreamingClientFunc {

@@ -171,3 +171,42 @@ func TestWhatALaterInterceptorSees(t *testing.T) {
 	_, err = work.Seal(t.Context(), time.Now())
 	assert.NoError(t, err)
 }
+
+func TestAFailedRequestKeepsNoTransaction(t *testing.T) {
+	server, gone := serve(t, carry.Policy{}), serve(t, carry.Policy{})
+	gone.Close()
+	with := goconnect.WithInterceptors(qiaoconnect.Interceptor(carry.Policy{}))
+	ask := goconnect.NewClient[text, text](server.Client(), server.URL+"/qiao.Test/Ask", with)
+	in := xid.NewContext(t.Context(), theXID)
+	for _, url := range []string{server.URL, gone.URL} {
+		request := goconnect.NewRequest(&text{})
+		_, err := goconnect.NewClient[text, text](server.Client(), url+"/qiao.Test/Missing", with).CallUnary(in, request)
+		require.Error(t, err)
+		assert.NotContains(t, request.Header(), xid.Key, "a client without the interceptor may send it next")
+	}
+
+	// This transport ignores httptrace, so it may read the headers at any time after it has failed.
+	var held nethttp.Header
+	failing := goconnect.NewClient[text, text](clientFunc(func(r *nethttp.Request) (*nethttp.Response, error) {
+		held = r.Header
+		return nil, context.Canceled
+	}), server.URL+"/qiao.Test/Ask", with)
+	for forwarded, want := range map[string]string{"": " ", "10.0.0.9:8091:1": "10.0.0.9:8091:1 AT"} {
+		request := goconnect.NewRequest(&text{})
+		if forwarded != "" {
+			request.Header().Set(xid.Key, forwarded)
+		}
+		for range 2 {
+			_, err := failing.CallUnary(in, request)
+			require.Error(t, err)
+			assert.Contains(t, held, xid.Key)
+		}
+		answer, err := ask.CallUnary(t.Context(), request)
+		require.NoError(t, err)
+		assert.Equal(t, want, answer.Msg.GetValue())
+	}
+}
+
+type clientFunc func(*nethttp.Request) (*nethttp.Response, error)
+
+func (f clientFunc) Do(r *nethttp.Request) (*nethttp.Response, error) { return f(r) }

@@ -1,46 +1,81 @@
 package connect
 
 import (
+	"context"
+	"errors"
+	"maps"
+	"net"
 	nethttp "net/http"
-	"reflect"
+	"net/http/httptrace"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"weak"
 
 	goconnect "connectrpc.com/connect"
+
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// withOwnHeader returns a request of the same type with a copy of the headers, and a function to call after it was sent.
-//
-// The caller may send its request again outside of the transaction, so its headers must not keep the XID. They cannot
-// be restored afterwards either: net/http may still read them after a cancelled call. Later interceptors may assert
-// the request's type, and Connect has no way to clone one, hence the reflection.
-func withOwnHeader(request goconnect.AnyRequest) (own goconnect.AnyRequest, sent func()) {
-	header := request.Header().Clone()
-	original := reflect.ValueOf(request)
-	if field[nethttp.Header](original, "header") == nil || field[string](original, "method") == nil {
-		return wrapped{request, header}, func() {}
+// callWithHeaders adds the transaction to the request's headers for one call. The caller may send the request again
+// outside of the transaction, so it must not keep them. A copy would be simpler, but Connect cannot clone a request,
+// and later interceptors may assert its type.
+func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
+	header := request.Header()
+	original := header.Clone()
+	write(ctx, header)
+	written := branchType(header)
+
+	var attempts, sent atomic.Int32
+	restored := false
+	defer func() {
+		if !restored && len(written) > 0 {
+			key := weak.Make(&written[0])
+			unrestored.Store(key, original)
+			runtime.AddCleanup(&written[0], unrestored.Delete, any(key))
+		}
+	}()
+	response, err := next(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GotConn:      func(httptrace.GotConnInfo) { attempts.Add(1) },
+		WroteHeaders: func() { sent.Add(1) },
+	}), request)
+	// After a call that was cut short, the transport may still be reading the headers.
+	if n := sent.Load(); n == attempts.Load() && (n > 0 || err == nil || goconnect.IsWireError(err) || dialFailed(err)) {
+		clear(header)
+		maps.Copy(header, original)
+		restored = true
 	}
-	clone := reflect.New(original.Type().Elem())
-	clone.Elem().Set(original.Elem())
-	*field[nethttp.Header](clone, "header") = header
-	own = clone.Interface().(goconnect.AnyRequest)
-	return own, func() { *field[string](original, "method") = own.HTTPMethod() }
+	return response, err
 }
 
-// field returns the address of a field of a *connect.Request, or nil if request is something else or has no such field.
-func field[T any](request reflect.Value, name string) *T {
-	if request.Kind() != reflect.Pointer || request.Type().Elem().PkgPath() != reflect.TypeFor[goconnect.Spec]().PkgPath() {
-		return nil
-	}
-	f := request.Elem().FieldByName(name)
-	if !f.IsValid() || f.Type() != reflect.TypeFor[T]() {
-		return nil
-	}
-	return (*T)(f.Addr().UnsafePointer())
+// branchType takes a plain map, since the key is written in Seata's letter case, not the canonical one.
+func branchType(header map[string][]string) []string { return header[xid.KeyBranchType] }
+
+func dialFailed(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
 }
 
-// wrapped replaces the headers of a request that cannot be cloned, such as the wrapper of an earlier interceptor.
-type wrapped struct {
-	goconnect.AnyRequest
-	header nethttp.Header
-}
+// unrestored has the original headers of the requests that still carry a transaction. A key is a weak pointer to a value
+// that was written, which tells it from an equal one that a proxy forwards.
+var unrestored sync.Map
 
-func (w wrapped) Header() nethttp.Header { return w.header }
+// restoreLate removes the transaction that an earlier call had to leave in the headers.
+func restoreLate(header nethttp.Header) {
+	written := branchType(header)
+	if len(written) == 0 {
+		return
+	}
+	original, found := unrestored.Load(weak.Make(&written[0]))
+	if !found {
+		return
+	}
+	delete(header, xid.Key)
+	delete(header, xid.KeyBranchType)
+	for key, values := range original.(nethttp.Header) {
+		if carry.IsKey(key) && header[key] == nil {
+			header[key] = values
+		}
+	}
+}
