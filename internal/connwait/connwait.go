@@ -3,6 +3,9 @@
 // database/sql does not show its queue, and a driver learns of a caller only once that has a connection. But the pool
 // calls the context's Done method from one particular place when it starts to wait, and a transaction's context notices
 // that. It misses the wait if the application has derived a cancellable context, so the result is only a hint.
+//
+// This relies on how database/sql is written, so it is confined to the transactions of [Track]. The pool's statistics
+// cannot replace it: they do not say who waits, and a connector cannot find its pool.
 package connwait
 
 import (
@@ -21,6 +24,8 @@ var (
 	// waitSite is the program counter at which database/sql waits. It is zero in a process without a data source.
 	waitSite atomic.Uintptr
 	waits    sync.Map // XID to *wait
+	// tracking spares processes that never call Track a lock.
+	tracking atomic.Bool
 )
 
 type wait struct {
@@ -69,6 +74,9 @@ type observed struct {
 }
 
 func (c *observed) Done() <-chan struct{} {
+	if !isTracked(c.xid) {
+		return c.Context.Done()
+	}
 	switch pc := caller(); {
 	case pc == waitSite.Load():
 		c.queued.Store(true)

@@ -3,6 +3,8 @@ package poolwatch
 import (
 	"iter"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
 // generationBytes bounds the memory of holders.
@@ -20,6 +22,9 @@ func (w *Watch) Hold(xid, keys string) {
 	if xid == "" {
 		return
 	}
+	if w.hasHiddenQueue() {
+		connwait.Track(xid)
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h := &w.holders
@@ -28,6 +33,14 @@ func (w *Watch) Hold(xid, keys string) {
 	}
 	h.young[xid] = append(h.young[xid], keys)
 	h.bytes += len(xid) + len(keys)
+}
+
+// hasHiddenQueue reports whether callers may queue inside database/sql. The limit of a pool from Wrap or Register is unknown.
+func (w *Watch) hasHiddenQueue() bool {
+	if db := w.DB.Load(); db != nil {
+		return db.Stats().MaxOpenConnections > 0
+	}
+	return w.MaxConns == 0
 }
 
 func (h *holders) has(xid string) bool { return h.young[xid] != nil || h.old[xid] != nil }

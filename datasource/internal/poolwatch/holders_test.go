@@ -1,0 +1,53 @@
+package poolwatch
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/connwait"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+func TestOnlyHoldersInLimitedPoolsAreObserved(t *testing.T) {
+	for name, c := range map[string]struct {
+		opened, holds, observed bool
+		maxOpenConns, maxConns  int
+	}{
+		"no limit":           {opened: true, holds: true},
+		"MaxConns":           {opened: true, holds: true, maxConns: 1},
+		"no rows":            {opened: true, maxOpenConns: 1},
+		"SetMaxOpenConns":    {opened: true, holds: true, maxOpenConns: 1, observed: true},
+		"Wrap":               {holds: true, observed: true},
+		"Wrap with MaxConns": {holds: true, maxConns: 1},
+	} {
+		w, x := New(t.Context()), rand.Text()
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			ctx = xid.NewContext(ctx, x)
+			db := sql.OpenDB(stub{})
+			defer db.Close()
+			db.SetMaxOpenConns(c.maxOpenConns)
+			if w.MaxConns = c.maxConns; c.opened {
+				w.DB.Store(db)
+			}
+			if c.holds {
+				w.Hold(x, "stock:1")
+			}
+
+			db.SetMaxOpenConns(1)
+			only, err := db.Conn(t.Context())
+			require.NoError(t, err)
+			defer only.Close()
+			defer cancel()
+			go func() { _, _ = db.Conn(ctx) }()
+			synctest.Wait()
+			require.Equal(t, c.observed, slices.Contains(connwait.Queued(0), x), name)
+		})
+	}
+}
