@@ -22,14 +22,9 @@ var mainModule = sync.OnceValue(func() string {
 	return ""
 })
 
-// callSite returns the application's files and lines from which the current statement comes. own reports that Qiao
-// writes its own tables instead, as the saga log does, often with a context that the application gave it.
-func callSite() (site string, own bool) {
+// callSite returns the application's files and lines from which the current statement comes.
+func callSite() string {
 	stack := sqlCallers()
-	puts := func(f runtime.Frame) bool { return f.Function == sdk+"outbox.(*Outbox).Put" } // for the application
-	if len(stack) > 0 && inSDK(stack[0]) && !slices.ContainsFunc(stack, puts) {
-		return "", true
-	}
 	library := func(f runtime.Frame) bool { return inSDK(f) || !within(f, "main", mainModule()) }
 	if application := slices.DeleteFunc(slices.Clone(stack), library); len(application) > 0 {
 		stack = application
@@ -38,7 +33,7 @@ func callSite() (site string, own bool) {
 	for _, f := range stack[:min(len(stack), siteFrames)] {
 		lines = append(lines, fmt.Sprintf("%s:%d", f.File, f.Line))
 	}
-	return strings.Join(lines, ", called from "), false
+	return strings.Join(lines, ", called from ")
 }
 
 // sqlCallers returns the frames that led to database/sql or to the pgx pool, the nearest first. Driver wrappers are not
@@ -49,7 +44,7 @@ func sqlCallers() (stack []runtime.Frame) {
 	for more, native := true, false; more; {
 		var f runtime.Frame
 		f, more = frames.Next()
-		if f.Function == sdk+"datasource/pgx.(*Conn).enter" {
+		if !native && inSDK(f) && within(f, sdk+"datasource/pgx") {
 			stack, native = stack[:0], true
 		}
 		if native && len(stack) == 0 && inSDK(f) && within(f, sdk+"datasource/pgx") || !native && within(f, "database/sql") {

@@ -13,6 +13,8 @@
 //
 // This package imports github.com/go-sql-driver/mysql, which registers the driver "mysql". Import any other driver
 // yourself, such as github.com/jackc/pgx/v5/stdlib or modernc.org/sqlite.
+//
+// A program that uses neither MySQL nor MariaDB can leave out their large parser with the build tag qiao_no_mysql_parser.
 package datasource
 
 import (
@@ -36,7 +38,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
-	_ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb" // the parser of MySQL
 	"github.com/qiao-tx/qiao/datasource/xa"
 	"github.com/qiao-tx/qiao/rm"
 )

@@ -11,6 +11,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -67,13 +68,10 @@ func (s *strictConnector) Connect(ctx context.Context) (driver.Conn, error) {
 
 // CheckWrite logs or refuses a local write that the calling goroutine is about to make. datasource/pgx calls it too.
 func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
-	if deliberate(ctx) || !sqlparse.Writes(s.dialect, query) {
+	if deliberate(ctx) || sqlctx.IsBookkeeping(ctx) || !sqlparse.Writes(s.dialect, query) {
 		return nil
 	}
-	site, own := callSite()
-	if own {
-		return nil
-	}
+	site := callSite()
 	if s.refuses {
 		return fmt.Errorf("%w at %s: %s", ErrLocalWrite, site, strictRemedy)
 	}

@@ -175,3 +175,24 @@ func TestStrictAcceptsSagasAndTheirLog(t *testing.T) {
 	_, err = started.Wait(ctx)
 	require.NoError(t, err)
 }
+
+func TestStrictAcceptsTheInboxButChecksItsWork(t *testing.T) {
+	s, _ := openCounter(t, datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t), Strict: datasource.StrictRefuse})
+	ctx := t.Context()
+	require.NoError(t, datasource.CreateUndoTable(ctx, s.db, datasource.SQLite))
+	require.NoError(t, outbox.CreateInboxTable(ctx, s.db, "sqlite"))
+	inbox, err := outbox.OpenInbox(ctx, s.db, "sqlite", "counter")
+	require.NoError(t, err)
+	apply := func(work context.Context) error {
+		_, err := inbox.Apply(ctx, "1", func(tx *sql.Tx) error {
+			_, err := tx.ExecContext(work, increment)
+			return err
+		})
+		return err
+	}
+	require.ErrorIs(t, apply(ctx), datasource.ErrLocalWrite)
+	for range 2 {
+		require.NoError(t, apply(datasource.AllowLocal(ctx)))
+	}
+	require.Equal(t, 1, s.number("SELECT n FROM counter"))
+}

@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
@@ -66,7 +66,7 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 	}
 	defer func() { _ = tx.Rollback() }() // does nothing after Commit
 	const insert = "INSERT INTO qiao_inbox (digest, consumer, message_id, deliveries, applied) VALUES (?, ?, ?, 1, ?)"
-	_, err = tx.ExecContext(ctx, box.sql(insert), digest, box.consumer, storable(id, 255), time.Now().UnixMilli())
+	_, err = tx.ExecContext(sqlctx.Bookkeeping(ctx), box.sql(insert), digest, box.consumer, storable(id, 255), time.Now().UnixMilli())
 	if sqlerr.Duplicate(err) {
 		return false, nil
 	}
@@ -88,7 +88,7 @@ func (box *Inbox) applyFirst(ctx context.Context, digest, id string, work func(*
 // the UPDATE waits for that.
 func (box *Inbox) countRepeat(ctx context.Context, digest string) (bool, error) {
 	const update = "UPDATE qiao_inbox SET deliveries = deliveries + 1 WHERE digest = ?"
-	result, err := box.db.ExecContext(at.WithGlobalLocks(ctx), box.sql(update), digest)
+	result, err := box.db.ExecContext(sqlctx.WithGlobalLocks(sqlctx.Bookkeeping(ctx), true), box.sql(update), digest)
 	if err != nil {
 		return false, err
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
@@ -124,7 +123,7 @@ func (o *Outbox) Put(ctx context.Context, tx Execer, messages ...Message) error 
 		*args = append(*args, m.ID, wrap.OwnXID(ctx), m.Topic, m.Key, headers, m.Body, at)
 	}
 	err := o.insert(ctx, tx, delayedTable+" ("+delayedColumns+")", delayed) // first, as this table may be missing
-	if sqlerr.NoTable(err) || errors.Is(err, meta.ErrNoTable) {
+	if sqlerr.NoTable(err) || errors.Is(err, sqlerr.ErrNoTable) {
 		err = fmt.Errorf("%w: create the table %s with qiao outbox-table --delayed", err, delayedTable)
 	} else if err == nil {
 		err = o.insert(ctx, tx, "qiao_outbox ("+columns+")", immediate)

@@ -8,7 +8,7 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -155,7 +155,7 @@ func (r *Relay) Shutdown(ctx context.Context) error {
 // outside is a context for the outbox's own statements, which belong to no transaction of
 // the application.
 func outside(ctx context.Context) context.Context {
-	return at.WithoutGlobalLocks(xid.NewContext(ctx, ""))
+	return sqlctx.WithGlobalLocks(xid.NewContext(ctx, ""), false)
 }
 
 func (r *Relay) run(ctx context.Context) {

@@ -3,13 +3,15 @@ package at
 import (
 	"context"
 
-	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // WithGlobalLocks returns a context whose work outside of a global transaction respects the global locks, as Java's
 // @GlobalLock does.
-func WithGlobalLocks(ctx context.Context) context.Context { return exec.RespectLocks(ctx, true) }
+func WithGlobalLocks(ctx context.Context) context.Context { return sqlctx.WithGlobalLocks(ctx, true) }
 
 // WithoutGlobalLocks returns a context whose work outside of a global transaction ignores the global locks, whatever
 // Config.GlobalLocks says.
-func WithoutGlobalLocks(ctx context.Context) context.Context { return exec.RespectLocks(ctx, false) }
+func WithoutGlobalLocks(ctx context.Context) context.Context {
+	return sqlctx.WithGlobalLocks(ctx, false)
+}

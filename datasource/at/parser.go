@@ -2,5 +2,5 @@
 
 package at
 
-// The parser of MySQL's statements takes long to compile. The build tag above leaves it out of make demo, which uses SQLite alone.
+// This must stay the SDK's only import of MySQL's parser, so that the build tag above leaves it out.
 import _ "github.com/qiao-tx/qiao/datasource/sqlparse/tidb"

@@ -14,13 +14,14 @@ import (
 	"weak"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // The reasons for which a table cannot be used. The error names the table and
 // says what to do. None is worth a retry before the schema has changed.
 var (
 	// ErrNoTable means that the database has no such table.
-	ErrNoTable = errors.New("no such table")
+	ErrNoTable = sqlerr.ErrNoTable
 	// ErrNoPrimaryKey means that a table has no primary key, which AT needs to identify its rows.
 	ErrNoPrimaryKey = errors.New("the table has no primary key")
 	// ErrNotATable means that the name is that of a view, a sequence, a virtual or a temporary table, or of one whose
@@ -113,6 +114,8 @@ func (c *Cache) Lookup(ctx context.Context, conn Queryer, path, schemaName, tabl
 }
 
 // RecentIn is TableIn for a table as it was some seconds ago at most.
+//
+// Deprecated: Use [Cache.TableIn].
 func (c *Cache) RecentIn(ctx context.Context, conn Queryer, path, schemaName, table string) (*schema.Table, error) {
 	return c.keyed(ctx, conn, recently, name{schemaName, table, path})
 }

@@ -59,7 +59,7 @@ func (c *Conn) Raw(ctx context.Context, f func(*pgx.Conn) error) error {
 	})
 }
 
-// enter precedes each statement of the application. Config.Strict finds the caller by this function's name.
+// enter precedes each statement of the application.
 func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err error) {
 	l := &c.lease
 	if l.conn == nil {

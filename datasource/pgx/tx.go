@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -208,5 +209,5 @@ func (t largeObjectTx) QueryRow(ctx context.Context, sql string, args ...any) pg
 	if bound, _ := t.conn.lease.exec.BoundXID(); bound != "" || wrap.XID(ctx) != "" {
 		return firstRow(failedRows(sqlparse.Refuse("large objects, which a global rollback would not restore", "use a bytea column")))
 	}
-	return t.tx.QueryRow(exec.RespectLocks(ctx, false), sql, args...)
+	return t.tx.QueryRow(sqlctx.WithGlobalLocks(ctx, false), sql, args...)
 }

@@ -31,6 +31,8 @@ type columnType struct {
 type Decode func(databaseType string, text []byte, dest any) error
 
 // Whole buffers rows, unless they are buffered already.
+//
+// Deprecated: Use [Keep].
 func Whole(rows driver.Rows, err error) (*KeptRows, error) {
 	if err != nil {
 		return nil, err

@@ -21,6 +21,9 @@ func Duplicate(err error) bool {
 	}.has(err)
 }
 
+// ErrNoTable is what a data source reports for a missing table before the database sees the statement.
+var ErrNoTable = errors.New("no such table")
+
 // NoTable reports whether err says that a table does not exist.
 func NoTable(err error) bool {
 	return class{

@@ -36,7 +36,7 @@ func (s *SQL) Return(ctx context.Context) error {
 // beginEpoch begins a new epoch of the node, unless may refuses its present lease.
 func (s *SQL) beginEpoch(ctx context.Context, may func(aliveUntil int64) error) error {
 	var epoch, until int64
-	err := s.inTx(ctx, func(c *sql.Conn) error {
+	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		err := c.QueryRowContext(ctx, s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), s.cfg.Node).Scan(&epoch, &until)
 		if errors.Is(err, sql.ErrNoRows) {
 			// Purge may have deleted the row of a process that is only paused: begin beyond all earlier epochs.
@@ -182,7 +182,7 @@ func (s *SQL) expiredNodes(ctx context.Context) (nodes []expiredNode, err error)
 
 // takeOver makes a node's instances of some definitions this one's, unless the node has sent a heartbeat.
 func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []string) (ids []string, err error) {
-	err = s.inTx(ctx, func(c *sql.Conn) error {
+	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if err := s.lockNode(ctx, c); err != nil {
 			return err
 		}

@@ -64,7 +64,7 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 
 // deleteIf deletes the instances that still meet a condition once they are locked: somebody may have continued one.
 func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args []any) (deleted int, err error) {
-	err = s.inTx(ctx, func(c *sql.Conn) error {
+	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if s.dialect == postgresql { // without fresh statistics it expects a list of keys to match most rows
 			if _, err := c.ExecContext(ctx, "SET LOCAL enable_seqscan = off"); err != nil {
 				return err
@@ -163,7 +163,7 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 		if until == takenOver && epoch < counts {
 			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
 		}
-		err := s.inTx(ctx, func(c *sql.Conn) error {
+		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			// Whoever gives the node an instance holds this lock, so the next statement sees all that it owns.
 			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), r.text("node")))
 			if err == nil {

@@ -31,7 +31,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 	if s.dialect == mysql {
 		upsert = "ON DUPLICATE KEY UPDATE"
 	}
-	err := s.inTx(ctx, func(c *sql.Conn) error {
+	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if err := s.lockNode(ctx, c); err != nil {
 			return err
 		}

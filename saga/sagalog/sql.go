@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // Config says where a SQL store is and who uses it.
@@ -187,7 +188,7 @@ func (s *SQL) begin() string {
 }
 
 // inTx runs f in a transaction on a connection of its own.
-func (s *SQL) inTx(ctx context.Context, f func(c *sql.Conn) error) error {
+func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	c, err := s.cfg.DB.Conn(ctx)
 	if err != nil {
 		return err
@@ -202,11 +203,11 @@ func (s *SQL) inTx(ctx context.Context, f func(c *sql.Conn) error) error {
 
 // onConn runs f in a transaction. After an error the connection may still be inside
 // of it: the caller discards it.
-func (s *SQL) onConn(ctx context.Context, c *sql.Conn, f func(c *sql.Conn) error) error {
+func (s *SQL) onConn(ctx context.Context, c *sql.Conn, f func(context.Context, *sql.Conn) error) error {
 	if _, err := c.ExecContext(ctx, s.begin()); err != nil {
 		return err
 	}
-	if err := f(c); err != nil {
+	if err := f(sqlctx.Bookkeeping(ctx), c); err != nil {
 		_, undone := c.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
 		return errors.Join(err, undone)
 	}

@@ -163,7 +163,7 @@ func (w *connection) write(ctx context.Context, group []*entry) error {
 			}
 		}
 	}
-	err := w.store.onConn(ctx, w.conn, func(*sql.Conn) error { return w.apply(ctx, group) })
+	err := w.store.onConn(ctx, w.conn, func(ctx context.Context, _ *sql.Conn) error { return w.apply(ctx, group) })
 	if errors.Is(err, ErrUnanswered) {
 		w.store.pending.Store(true)
 	}

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // ErrIncomplete means that an existing table lacks columns. The table is not changed.
@@ -61,7 +63,7 @@ func columnsOf(statement string) (table, columns string) {
 // Run runs the statements of a script, one after the other.
 func Run(ctx context.Context, db *sql.DB, script string) error {
 	for _, statement := range Statements(script) {
-		if _, err := db.ExecContext(ctx, statement); err != nil {
+		if _, err := db.ExecContext(sqlctx.Bookkeeping(ctx), statement); err != nil {
 			return err
 		}
 	}

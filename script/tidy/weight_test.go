@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -72,4 +73,28 @@ func service(t *testing.T, program string) string {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	return dir
+}
+
+// linked lists the dependencies of packages of the tree, in a format of go list.
+func linked(t *testing.T, format string, args ...string) []string {
+	t.Helper()
+	testenv.UsesTree()
+	out, err := exec.Command("go", append([]string{"-C", root, "list", "-deps", "-f", format}, args...)...).Output()
+	require.NoError(t, err)
+	return slices.Compact(slices.Sorted(strings.FieldsSeq(string(out))))
+}
+
+func TestBuildTagDropsMySQLsParser(t *testing.T) {
+	const modules, parser = "{{with .Module}}{{.Path}}{{end}}", "github.com/pingcap/tidb/pkg/parser"
+	require.Contains(t, linked(t, modules, "./datasource"), parser)
+	const tag = "-tags=qiao_no_mysql_parser"
+	require.NotContains(t, linked(t, modules, tag, "./datasource/pgx", "./outbox", "./rm/...", "./saga/..."), parser)
+	rest := linked(t, modules, tag, "./client", "./datasource")
+	require.LessOrEqual(t, len(rest), 21, "docs/installing.md has this number: %s", rest)
+}
+
+func TestOutboxDoesNotLinkAT(t *testing.T) {
+	packages := linked(t, "{{.ImportPath}}", "./outbox")
+	require.NotRegexp(t, `/datasource/(at|internal|meta|sqlparse)\b`, strings.Join(packages, "\n"))
+	require.Contains(t, packages, "github.com/go-sql-driver/mysql", "programs may rely on it to register the driver")
 }

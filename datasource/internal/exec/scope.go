@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // Scope says how work is protected. The zero value stands for work that goes to the driver as it is.
@@ -22,18 +23,11 @@ type Scope struct {
 // Protected reports whether statements must go through Conn.Execute.
 func (s Scope) Protected() bool { return s != Scope{} }
 
-type globalLocksKey struct{}
-
-// RespectLocks overrides Source.GlobalLocks for the work of a context.
-func RespectLocks(ctx context.Context, respect bool) context.Context {
-	return context.WithValue(ctx, globalLocksKey{}, respect)
-}
-
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
 		return Scope{XID: x}
 	}
-	respect, set := ctx.Value(globalLocksKey{}).(bool)
+	respect, set := sqlctx.GlobalLocks(ctx)
 	return Scope{LocksOnly: respect || !set && s.GlobalLocks}
 }
 
@@ -48,7 +42,7 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 	if _, err := wrap.Global(ctx, true, c.tx.scope.XID); err != nil {
 		return Scope{}, err
 	}
-	switch respect, set := ctx.Value(globalLocksKey{}).(bool); {
+	switch respect, set := sqlctx.GlobalLocks(ctx); {
 	case c.tx.scope.LocksOnly && set && !respect:
 		return Scope{}, nil
 	case !c.tx.scope.Protected() && respect:
@@ -59,7 +53,7 @@ func (c *Conn) scope(ctx context.Context) (Scope, error) {
 
 // scopeOf is scope for one text. A migration outside of a global transaction needs no protection.
 func (c *Conn) scopeOf(ctx context.Context, query string) (Scope, error) {
-	if c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || ctx.Value(globalLocksKey{}) == true) {
+	if respect, _ := sqlctx.GlobalLocks(ctx); c.tx != nil && c.tx.joinable && (wrap.XID(ctx) != "" || respect) {
 		if err := c.tx.join(ctx); err != nil {
 			return Scope{}, err
 		}

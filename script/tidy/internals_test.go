@@ -1,0 +1,40 @@
+package tidy
+
+import (
+	"io/fs"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// Code that reaches into private fields or the call stack breaks silently when a dependency changes.
+func TestNoRelianceOnInternals(t *testing.T) {
+	exceptions := []string{
+		"datasource/callsite.go",        // only for the file and line in a message
+		"datasource/pgx/tx.go",          // pgx.Tx must return a pgx.LargeObjects, which has no constructor
+		"internal/connwait/connwait.go", // database/sql does not show who is queued
+	}
+	reliance := regexp.MustCompile(`"unsafe"|\.Unsafe(Pointer|Addr)\(|go:linkname|runtime\.(Callers?|Stack|FuncForPC)\(`)
+	var found []string
+	tree := os.DirFS(root)
+	require.NoError(t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && skipped(name):
+			return fs.SkipDir
+		case !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go"):
+			return nil
+		}
+		source, err := fs.ReadFile(tree, name)
+		if reliance.Match(source) {
+			found = append(found, name)
+		}
+		return err
+	}))
+	assert.ElementsMatch(t, exceptions, found)
+}
