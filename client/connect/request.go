@@ -28,7 +28,7 @@ func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goco
 	written := branchType(header)
 
 	var attempts, sent atomic.Int32
-	restored := false
+	cancelled, restored := ctx.Err() != nil, false
 	defer func() {
 		if !restored && len(written) > 0 {
 			key := weak.Make(&written[0])
@@ -41,7 +41,8 @@ func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goco
 		WroteHeaders: func() { sent.Add(1) },
 	}), request)
 	// After a call that was cut short, the transport may still be reading the headers.
-	if n := sent.Load(); n == attempts.Load() && (n > 0 || err == nil || goconnect.IsWireError(err) || dialFailed(err)) {
+	answered, unsent := err == nil || goconnect.IsWireError(err), cancelled || dialFailed(err)
+	if n := sent.Load(); n == attempts.Load() && (n > 0 || answered || unsent) {
 		clear(header)
 		maps.Copy(header, original)
 		restored = true
