@@ -1,6 +1,7 @@
 package image
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 
@@ -58,5 +59,11 @@ func (postgresDatabase) whereMany(_ string, t *schema.Table, keys [][]any, first
 		names[i], members[i] = schema.PostgreSQL.Quote(name), Member(columns[i], i)
 	}
 	from, args := RowSet(columns, len(keys), first, func(row, column int) any { return keys[row][column] })
+	if slices.ContainsFunc(columns, func(c schema.Column) bool { return c.OperatorSchema != "" }) { // IN cannot name it
+		for i, c := range columns {
+			names[i] += c.Equals() + members[i]
+		}
+		return "EXISTS (SELECT FROM " + from + " WHERE " + strings.Join(names, " AND ") + ")", args
+	}
 	return "(" + strings.Join(names, ", ") + ") IN (SELECT " + strings.Join(members, ", ") + " FROM " + from + ")", args
 }

@@ -101,7 +101,7 @@ func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]a
 			}
 			c, _ := t.Column(name)
 			args = append(args, db.keyArg(c, key[j]))
-			b.WriteString(qualifier + d.Quote(name) + " = " + db.keyPlaceholder(c, first+len(args)-1))
+			b.WriteString(qualifier + d.Quote(name) + c.Equals() + db.keyPlaceholder(c, first+len(args)-1))
 		}
 		b.WriteByte(')')
 	}

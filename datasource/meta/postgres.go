@@ -47,8 +47,11 @@ func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, err
 		return nil, err
 	}
 	hazards, err := postgresHazards(ctx, conn, t)
+	if err != nil {
+		return nil, err
+	}
 	t.Hazards = append(t.Hazards, hazards...)
-	return t, err
+	return t, postgresSettings(ctx, conn, t)
 }
 
 // postgresKinds names what is no table.
@@ -106,7 +109,9 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 		SELECT a.attname::text, y.typname::text, y.typtype::text, n.nspname::text, pg_catalog.format_type(b.typ, b.mod)::text,
 			b.depth::text, (NOT a.attnotnull)::text, a.attidentity::text, a.attgenerated::text, a.atthasdef::text,
 			COALESCE((SELECT NOT k.collisdeterministic FROM pg_catalog.pg_collation AS k WHERE k.oid = a.attcollation), false)::text,
-			(SELECT pg_catalog.pg_get_expr(d.adbin, d.adrelid) FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum)::text
+			(SELECT pg_catalog.pg_get_expr(d.adbin, d.adrelid) FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum)::text,
+			(SELECT n.nspname FROM pg_catalog.pg_operator AS o WHERE o.oprname = '=' AND o.oprleft = y.oid AND o.oprright = y.oid
+				AND o.oprnamespace = n.oid AND NOT pg_catalog.pg_operator_is_visible(o.oid) AND has_schema_privilege(n.oid, 'USAGE'))::text
 		FROM base AS b JOIN pg_catalog.pg_attribute AS a ON a.attrelid = $1::text::oid AND a.attnum = b.attnum
 		JOIN pg_catalog.pg_type AS y ON y.oid = b.typ AND y.typtype <> 'd' JOIN pg_catalog.pg_namespace AS n ON n.oid = y.typnamespace
 		ORDER BY a.attnum`, postgresOID(t))
@@ -119,7 +124,7 @@ func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
 		c := schema.Column{
 			Name: r.text(0), DatabaseType: r.text(1), Cast: r.text(4), Nullable: r.text(6) == "true",
 			AutoIncrement: r.text(7) != "" || r.text(9) == "true", Identity: r.text(7) == "a", Generated: r.text(8) != "",
-			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true", Default: constant(r.text(11)),
+			CaseInsensitive: r.text(1) == "citext" || r.text(10) == "true", Default: constant(r.text(11)), OperatorSchema: r.text(12),
 		}
 		if c.Default != nil { // the column's type decides what the text means
 			written := fmt.Sprint(c.Default)

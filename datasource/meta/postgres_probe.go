@@ -54,7 +54,7 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	for _, part := range postgresParts {
 		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.sign+") END")
 	}
-	rows, err := conn.Query(ctx, "SELECT "+strings.Join(columns, ", ")+
+	rows, err := conn.Query(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
 		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", quoted)
 	if err != nil {
 		return nil, err
@@ -73,7 +73,7 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	table := &sign{
 		need: NeedTable, digest: postgresDigest, answers: []string{postgresDigest([][]any{{answer, oid}})},
 		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + postgresResolve(quoted) +
-			"::oid::text, current_setting('transaction_isolation')",
+			"::oid::text, current_setting('transaction_isolation'), " + PostgresSession,
 	}
 	referring := &sign{
 		need: NeedReferences, digest: postgresDigest,
@@ -81,7 +81,7 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 			postgresVersions + "pg_attribute AS x WHERE attnum > 0 AND attrelid = " + postgresReferring + "))" + from,
 	}
 	return &watch{
-		name: n, lock: r.text(1), signs: []*sign{table, referring},
+		name: n, lock: r.text(1), signs: []*sign{table, referring}, session: r.text(len(columns)),
 		snapshot: func(rows [][]any) bool {
 			r := firstRow(rows)
 			return r.text(1) == oid && !strings.HasPrefix(r.text(2), "read ")
@@ -90,6 +90,19 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 			return renaming{conn, quoted, t.Quoted(schema.PostgreSQL)}
 		},
 	}, r.err
+}
+
+// PostgresSession is an expression for the role and the search_path, as a JSON array. They decide which policies and
+// privileges apply, and how types are written, so a cached table holds only for the session that has read it.
+const PostgresSession = "json_build_array(current_setting('role'), current_setting('search_path'))::text"
+
+// Session returns the value of [PostgresSession] among the answers to a probe, or "" on other databases.
+func (p Probe) Session(answers [][][]any) string {
+	if p.watch == nil || p.watch.session == "" {
+		return ""
+	}
+	r := firstRow(answers[0])
+	return r.text(3)
 }
 
 // postgresClass is the part of the sign that the table's own row gives.

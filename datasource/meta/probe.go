@@ -95,6 +95,9 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		return false, fmt.Errorf("check the schema of table %s: pass a table of this cache, its probe and all answers", t.Name)
 	case p.watch.temporary != nil && p.watch.temporary(answers[0]):
 		return false, fmt.Errorf("table %s: %w", t.Name, notATable("a temporary table, which other connections do not see"))
+	case p.Session(answers) != p.watch.session:
+		p.watch.stale.Store(true)
+		return false, nil
 	}
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
 	if p.Outside != nil && p.watch.doubts(o) {
@@ -144,9 +147,14 @@ func (c *Cache) confirm(ctx context.Context, t *schema.Table, first *watch, o ob
 // Current returns a table as it is now, with or without a key, and keeps migrations of it out. conn must be within a
 // transaction.
 func (c *Cache) Current(ctx context.Context, conn Queryer, schemaName, table string, need Need) (*schema.Table, error) {
+	return c.CurrentIn(ctx, conn, "", schemaName, table, need)
+}
+
+// CurrentIn is Current with the path of [Cache.TableIn].
+func (c *Cache) CurrentIn(ctx context.Context, conn Queryer, path, schemaName, table string, need Need) (*schema.Table, error) {
 	const attempts = 5 // from the second on, the lock is held
 	for range attempts {
-		t, err := c.Lookup(ctx, conn, "", schemaName, table)
+		t, err := c.Lookup(ctx, conn, path, schemaName, table)
 		if err != nil {
 			return nil, err
 		}

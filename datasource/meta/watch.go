@@ -28,6 +28,8 @@ type watch struct {
 	signs      []*sign
 	// admitsDDL means that migrations do not wait for lock.
 	admitsDDL bool
+	// session is the PostgresSession that has read the table.
+	session string
 	// bySession means that sessions with different settings get different answers for the same table.
 	bySession bool
 	// temporary, if set, reports whether the first sign's rows are about a temporary table of the same name.

@@ -89,9 +89,11 @@ type Table struct {
 	// References lists the foreign keys that refer to the table.
 	References []Reference
 	// Policies: PostgreSQL's row-level security decides which rows the connection sees.
-	// Settings are those of the session on which that depends.
+	// Settings are those of the session that its policies and triggers read.
 	Policies bool
 	Settings []string
+	// OneWayUpdates: the policies may allow an UPDATE and forbid its inverse. OneWayRows: the same for INSERT and DELETE.
+	OneWayUpdates, OneWayRows bool
 	// Unproven lists the constraints that older rows may violate (NOT VALID).
 	Unproven []Constraint
 	// Triggers lists the triggers that may do more than write the time.
@@ -250,6 +252,8 @@ type Column struct {
 	// dialects.
 	Cast     string
 	Nullable bool
+	// OperatorSchema is the schema of the type's equality operator, if PostgreSQL's search_path does not find that.
+	OperatorSchema string
 	// AutoIncrement: the database generates the value when none is given.
 	AutoIncrement bool
 	// Default is the constant that a row gets if none is given, nil if that is no constant: a string, or int64 or bool, as a
@@ -274,4 +278,12 @@ type Column struct {
 	// CaseInsensitive: the column's collation takes letters of either case as
 	// equal, so equal keys may be spelled differently.
 	CaseInsensitive bool
+}
+
+// Equals is the operator that compares values of the column, between blanks.
+func (c Column) Equals() string {
+	if c.OperatorSchema == "" {
+		return " = "
+	}
+	return " OPERATOR(" + PostgreSQL.Quote(c.OperatorSchema) + ".=) "
 }

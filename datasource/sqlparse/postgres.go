@@ -169,7 +169,7 @@ func postgresPrepare(w *walker) error {
 // postgresSettings are those that change which rows a text means, or what it
 // means at all.
 var postgresSettings = map[string]bool{
-	"role": true, "session_authorization": true, "standard_conforming_strings": true,
+	"session_authorization": true, "standard_conforming_strings": true,
 	"session_replication_role": true, "row_security": true, "names": true, "client_encoding": true,
 }
 

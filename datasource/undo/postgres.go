@@ -370,7 +370,7 @@ func (s *rowSet) updatePostgres() Statement {
 	where := make([]string, len(s.t.PrimaryKey))
 	for i, name := range s.t.PrimaryKey {
 		c, _ := s.t.Column(name)
-		where[i] = `"qiao:table".` + s.d.Quote(name) + " = " + image.Member(c, len(columns))
+		where[i] = `"qiao:table".` + s.d.Quote(name) + c.Equals() + image.Member(c, len(columns))
 		columns = append(columns, c)
 	}
 	from, args := image.RowSet(columns, len(s.rows), 1, func(row, column int) any {

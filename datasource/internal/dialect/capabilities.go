@@ -81,8 +81,6 @@ type ImageReturner interface {
 	CountUpdated(ctx context.Context, s Session, table *schema.Table, keys [][]any) (int, error)
 	// RowVersions locks rows and returns a text for each that changes whenever the row is updated.
 	RowVersions(ctx context.Context, s Session, table *schema.Table, keys [][]any) ([][]any, error)
-	// PolicySettings reads the settings by which row-level security shows the rows of a table.
-	PolicySettings(ctx context.Context, s Session, table *schema.Table) (map[string]string, error)
 	// CTE rewrites a statement so that it also returns both images. tables has one for each query that writes.
 	CTE(statement *sqlparse.Wrapped, tables []*schema.Table) CTE
 }
@@ -131,3 +129,20 @@ type WriteCounter interface {
 
 // Writes counts rows and the statements that write them, including those of triggers.
 type Writes struct{ Rows, Statements int }
+
+// SessionSwitcher is a database in which a session's role and settings decide what a statement sees and does. A path
+// is a result of Settings.SearchPath.
+type SessionSwitcher interface {
+	// Path converts a result of meta.Probe.Session.
+	Path(session string) string
+	// Recorded returns the undo.Entry.Session for a change of a table.
+	Recorded(path string, table *schema.Table) map[string]string
+	// TableSettings reads those of table.Settings that the session has.
+	TableSettings(ctx context.Context, s Session, table *schema.Table) (map[string]string, error)
+	// Switch replaces the settings from with those of to until the transaction ends, and returns the new path. What
+	// either lacks is as on AT's own connections. So is the role if the user may not take it.
+	Switch(ctx context.Context, s Session, path string, from, to map[string]string) (string, error)
+	// AsOwnRole takes the role of AT's own connections for the INSERT of an undo record. It returns the statement in a
+	// form that switches back.
+	AsOwnRole(ctx context.Context, s Session, path string, insert Statement) (Statement, error)
+}

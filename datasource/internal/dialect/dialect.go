@@ -93,7 +93,9 @@ type Scratch func(ctx context.Context, work func(Session) error) error
 // Function is what the stored functions of a name do.
 type Function struct {
 	Writes bool
-	Calls  []sqlparse.Call
+	// Sets means that it may change settings of the session.
+	Sets  bool
+	Calls []sqlparse.Call
 	// Remedy says how to declare that it does not write.
 	Remedy string
 }
@@ -102,8 +104,8 @@ type Function struct {
 type Settings interface {
 	// QuoteMode returns how the session reads quotes and backslashes.
 	QuoteMode(ctx context.Context, s Session) (sqlparse.Mode, error)
-	// SearchPath returns a text that differs between sessions in which a table's name may mean different tables. The
-	// error is sqlparse.ErrUnsupported if the session has left the resource.
+	// SearchPath returns a text that differs between sessions in which a table's name may mean different tables, or
+	// different privileges. It is "" for a session like AT's own. The error is sqlparse.ErrUnsupported if the session has left the resource.
 	SearchPath(ctx context.Context, s Session) (string, error)
 	// PhantomLevel returns the isolation level if, under it, a row that others insert after a locking read could go
 	// unnoticed. Otherwise it returns "".

@@ -20,6 +20,8 @@ const (
 	Duplicate
 	// Constraint errors violate a unique or a foreign key.
 	Constraint
+	// ForeignKey errors violate a foreign key. Only databases with row-level security report them.
+	ForeignKey
 	// Busy errors say that another connection holds the write lock of the whole database.
 	Busy
 	// StaleSchema errors name a column that is gone, or has another type.

@@ -35,6 +35,8 @@ const UndoColumns = "branch_id, xid, context, rollback_info, log_status, log_cre
 
 // UndoTable renders the statements on undo_log.
 type UndoTable interface {
+	// Name is the table's name in SQL, under any search path.
+	Name() string
 	// MaxContent is how many bytes of a record one row takes, or 0 if records are never split.
 	MaxContent() int
 	// Insert returns the INSERT of a row with the values of UndoColumns, for the session s. It leaves that session's
@@ -54,8 +56,8 @@ type Restoration struct {
 	DeferConstraints string
 	// EnterUTC switches the session's time zone for values of type image.Moment, and LeaveUTC switches it back.
 	EnterUTC, LeaveUTC string
-	// SetLocal is a query that changes a setting for the transaction. Its arguments are the name and the value.
-	SetLocal string
+	// SkipTakenKey is the clause by which an INSERT skips a row whose key is taken, even by a row that a policy hides.
+	SkipTakenKey func(table *schema.Table) string
 	// OneStatement means that all rows of an entry are written together, in arrays.
 	OneStatement bool
 	// LossyJava means that Java's records hold values as image.AsJavaReads describes.
@@ -78,8 +80,8 @@ type Restoration struct {
 	ColumnSlots func(ctx context.Context, s Session, oid uint32) ([]string, error)
 	// MayOverlook reports whether the probe of phase one can miss a new foreign key such as this.
 	MayOverlook func(ctx context.Context, s Session, table *schema.Table, key schema.Reference) (bool, error)
-	// Write executes the statement that writes rows back.
-	Write func(ctx context.Context, s Session, table *schema.Table, rows []image.Row, st Statement) error
+	// Write executes the statement that writes rows back, and returns its count.
+	Write func(ctx context.Context, s Session, table *schema.Table, rows []image.Row, st Statement) (int64, error)
 	// CheckRow refuses a row that Write could not send.
 	CheckRow func(table *schema.Table, row image.Row) error
 	// ChangedRows counts the rows that the transaction has updated or deleted in a table which it may not read.

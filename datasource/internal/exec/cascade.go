@@ -143,13 +143,16 @@ func readChildren(ctx context.Context, s *step, parent rowSet, key schema.Refere
 		return child, sqlparse.Refuse(what+", and row locks cover only the database of the data source",
 			"change or delete the rows of "+name+" first")
 	}
-	table, err := s.lookup(ctx, "", plan.Name{Schema: key.Schema, Table: key.Table})
+	table, err := s.lookup(ctx, s.tx.conn.state.path, plan.Name{Schema: key.Schema, Table: key.Table})
 	target := plan.Target{Table: table, Statement: change}
 	if err == nil {
 		err = target.CheckUndoable()
 	}
 	if s.refusedByCache = err != nil; err != nil {
 		return child, fmt.Errorf("%s: %w", what, err)
+	}
+	if err := s.readSettings(ctx, table); err != nil {
+		return child, err
 	}
 	s.tx.verify(table, change.Set)
 	rows, err := s.rows.ForChange(table, change.Set).Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))

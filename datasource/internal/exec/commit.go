@@ -47,6 +47,12 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	t.unverify()
 	var commitErr error
 	last, err := c.source.UndoLog.Insert(ctx, &c.session, undo.Record{XID: xid, BranchID: id, Entries: t.journal.entries})
+	if d, ok := c.dialect.(dialect.SessionSwitcher); ok && err == nil {
+		var path string
+		if path, err = c.searchPath(ctx); err == nil {
+			last, err = d.AsOwnRole(ctx, &c.session, path, last)
+		}
+	}
 	if err == nil {
 		err, commitErr = t.commitAfter(ctx, last)
 	}

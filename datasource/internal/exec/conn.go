@@ -93,6 +93,7 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 // execute runs one parsed statement. reads is how the rows of a plain query are fetched.
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
 	defer func() { result.Statement = r.Parsed }()
+	defer c.doubtSession(r.Parsed)
 	args, err := c.positional(ctx, r)
 	if err == nil {
 		err = c.checkCalls(ctx, scope, r.Parsed)

@@ -69,6 +69,9 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if s.FiresTriggers() {
 		e.Notes = append(e.Notes, "the table has triggers: a trial of the rollback takes further round trips, and may refuse the statement")
 	}
+	if s.OneWay() {
+		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
+	}
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
 	e.Strategy, e.RoundTrips = strings.Join(stages, ", then "), roundTrips(s, steps)

@@ -74,6 +74,7 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 			return sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
 				"run its statements one by one, or, "+f.Remedy)
 		}
+		c.state.callsSet = c.state.callsSet || f.Sets
 		for _, inner := range f.Calls {
 			if !slices.Contains(calls, inner) {
 				calls = append(slices.Clip(calls), inner)

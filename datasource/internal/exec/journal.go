@@ -8,6 +8,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -35,7 +36,8 @@ type journal struct {
 	// size is a lower bound of the undo record's length.
 	size       int
 	savepoints []savepoint
-	// settings are those by which row-level security shows the rows of a table, by its OID.
+	// path is that of the current statement's session. settings are those that a table depends on, by its OID.
+	path     string
 	settings map[uint32]map[string]string
 }
 
@@ -74,6 +76,9 @@ func (j *journal) record(table *schema.Table, before, after image.Image) error {
 		return err
 	}
 	e.Settings = j.settings[table.OID]
+	if d, ok := j.source.Dialect.(dialect.SessionSwitcher); ok {
+		e.Session = d.Recorded(j.path, table)
+	}
 	j.entries, j.recent = append(j.entries, e), append(j.recent, rollback.Change{Entry: e, Table: table})
 	j.size += undo.LeastSize(e.Before) + undo.LeastSize(e.After)
 	return cmp.Or(j.checkSize(table, image.Image{}), j.source.UndoLog.CheckRestorable(table, e.Before))

@@ -124,6 +124,9 @@ func (t *Tx) verify(table *schema.Table, updated []string) {
 
 // confirm judges the answers to a check. After errSchemaChanged the cache has the new schema.
 func (t *Tx) confirm(ctx context.Context, c schemaCheck, answers [][][]any) error {
+	if t.conn.learnSession(c.probe.Session(answers)) {
+		return fmt.Errorf("table %s: %w", c.table.Name, errSchemaChanged)
+	}
 	fresh, err := t.conn.dialect.Tables().Confirm(ctx, catalog{t.conn}, c.table, c.probe, answers)
 	if err != nil {
 		return err

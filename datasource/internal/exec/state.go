@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -19,10 +20,12 @@ type sessionState struct {
 	quoteMode      sqlparse.Mode
 	quoteModeKnown bool
 
-	// setsPath means that the application changes where tables are looked for.
+	// setsPath means that the application changes where tables are looked for, or its role.
 	setsPath  bool
 	path      string
 	pathKnown bool
+	// callsSet means that the current statement calls a function that may change settings.
+	callsSet bool
 	// hasTemporary means that it has made temporary tables, which hide others of the same name.
 	hasTemporary bool
 	// migrated means that it has run DDL since the connection left the pool.
@@ -49,7 +52,7 @@ func (c *SessionCache) ForgetPath() { c.state.setsPath, c.state.pathKnown = true
 const statementStart = `(?:^|;|\*/|(?:--|#)[^\n]*\n)\s*`
 
 var (
-	setsPath       = regexp.MustCompile(`(?i)search_path|\bSET\s+(SESSION\s+|LOCAL\s+)?SCHEMA\b|` + statementStart + `USE\b`)
+	setsPath       = regexp.MustCompile(`(?i)search_path|\bSET\s+(SESSION\s+|LOCAL\s+)?SCHEMA\b|` + statementStart + `(USE|SET\s+(SESSION\s+|LOCAL\s+)?ROLE)\b`)
 	makesTemporary = regexp.MustCompile(`(?i)\bCREATE\s+(OR\s+REPLACE\s+)?(GLOBAL\s+|LOCAL\s+)?TEMP(ORARY)?\s`)
 	changesSchema  = regexp.MustCompile(`(?i)` + statementStart + `(CREATE|ALTER|DROP|RENAME)\s`)
 )
@@ -123,4 +126,24 @@ func (c *Conn) searchPath(ctx context.Context) (_ string, err error) {
 		s.pathKnown = err == nil
 	}
 	return c.state.path, err
+}
+
+// learnSession takes the session that a probe has found, and reports whether the statement was planned for another.
+// Hooks and functions change it without any text that shows it. Such a connection is asked beforehand from now on.
+func (c *Conn) learnSession(session string) (differs bool) {
+	d, ok := c.dialect.(dialect.SessionSwitcher)
+	if !ok || session == "" || d.Path(session) == c.state.path {
+		return false
+	}
+	c.state.path, c.state.setsPath, c.state.pathKnown = d.Path(session), true, true
+	return true
+}
+
+// doubtSession has the next change probe its table again, and so the session, if a statement may have altered that.
+func (c *Conn) doubtSession(st *sqlparse.Statement) {
+	if c.tx != nil && c.caps.TransactionalSettings && (c.state.callsSet || st.Kind == sqlparse.Local && st.Savepoint.Verb == 0) {
+		c.state.pathKnown = false
+		c.tx.unverify()
+	}
+	c.state.callsSet = false
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -141,14 +142,24 @@ func direct(ctx context.Context, s *step) (Result, error) {
 // prepareUndo sees to it that phase two will find the undo record and the rows.
 func (s *step) prepareUndo(ctx context.Context) error {
 	err := s.journal.source.UndoLog.CheckPrivileges(ctx, catalog{s.tx.conn})
+	s.journal.path, s.journal.settings = s.tx.conn.state.path, nil
 	for _, t := range s.Targets {
-		if len(t.Table.Settings) > 0 && err == nil {
-			if s.journal.settings == nil {
-				s.journal.settings = map[uint32]map[string]string{}
-			}
-			s.journal.settings[t.Table.OID], err = s.returner().PolicySettings(ctx, s.session, t.Table)
+		if err == nil {
+			err = s.readSettings(ctx, t.Table)
 		}
 	}
+	return err
+}
+
+// readSettings notes the settings that the undo of a change of the table will need.
+func (s *step) readSettings(ctx context.Context, table *schema.Table) (err error) {
+	if len(table.Settings) == 0 {
+		return nil
+	}
+	if s.journal.settings == nil {
+		s.journal.settings = map[uint32]map[string]string{}
+	}
+	s.journal.settings[table.OID], err = s.dialect.(dialect.SessionSwitcher).TableSettings(ctx, s.session, table)
 	return err
 }
 

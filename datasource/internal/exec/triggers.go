@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,10 +16,10 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// guardTriggers runs the strategy of a change, and refuses the change if triggers would keep a rollback from undoing it.
-// Where that can be foreseen, a savepoint lets the transaction go on after the refusal.
+// guardTriggers runs the strategy of a change, and refuses the change if triggers or policies would keep a rollback
+// from undoing it. Where that can be foreseen, a savepoint lets the transaction go on after the refusal.
 func guardTriggers(ctx context.Context, s *step) (result Result, err error) {
-	guarded := s.FiresTriggers() && !s.tx.single
+	guarded := (s.FiresTriggers() || s.OneWay()) && !s.tx.single
 	if guarded {
 		if _, err := s.session.Exec(ctx, "SAVEPOINT qiao_triggers"); err != nil {
 			return result, err
@@ -45,8 +46,8 @@ func guardTriggers(ctx context.Context, s *step) (result Result, err error) {
 	return result, err
 }
 
-// needsTrial reports whether the undo of a change may fire a trigger. A hidden one gives itself away by a column that
-// has changed without being assigned.
+// needsTrial reports whether the undo of a change may fire a trigger or violate a policy. A hidden trigger gives itself
+// away by a column that has changed without being assigned.
 func needsTrial(s *step, c rollback.Change) bool {
 	unexplained := func(name string) bool {
 		column, _ := c.Table.Column(name)
@@ -55,7 +56,7 @@ func needsTrial(s *step, c rollback.Change) bool {
 				!slices.ContainsFunc(t.Updated(), func(set string) bool { return strings.EqualFold(set, name) })
 		})
 	}
-	return slices.ContainsFunc(c.Table.Triggers, func(r schema.Trigger) bool {
+	return s.OneWay() || slices.ContainsFunc(c.Table.Triggers, func(r schema.Trigger) bool {
 		if c.Kind == sqlparse.Update {
 			return r.Update || r.Name == schema.Unseen && slices.ContainsFunc(c.Assigned(), unexplained)
 		}
@@ -71,6 +72,9 @@ func tryUndo(ctx context.Context, s *step) error {
 	probed := 0
 	written, failure := s.counting(ctx, func() (err error) {
 		probed, err = rollback.Try(ctx, s.dialect, s.session, s.journal.recent)
+		if forbidden(s, err) && s.journal.path != "" {
+			err = tryAsOwnRole(ctx, s)
+		}
 		return err
 	})
 	for _, statement := range []string{"ROLLBACK TO SAVEPOINT qiao_trial", "RELEASE SAVEPOINT qiao_trial"} {
@@ -83,6 +87,10 @@ func tryUndo(ctx context.Context, s *step) error {
 	} else if failure == nil {
 		return nil
 	}
+	if forbidden(s, failure) {
+		return sqlparse.Refuse(fmt.Sprintf("table %s: a trial shows that this role could not roll the statement back: %v", s.Targets[0].Table.Name, failure),
+			"let the row-level security policies allow the opposite change of these rows, or use a role with BYPASSRLS for this data source")
+	}
 	var names []string
 	for _, c := range s.journal.recent {
 		for _, r := range c.Table.Triggers {
@@ -92,10 +100,35 @@ func tryUndo(ctx context.Context, s *step) error {
 			names = append(names, r.Name)
 		}
 	}
+	if len(names) == 0 {
+		return fmt.Errorf("try the rollback: %w", failure)
+	}
 	slices.Sort(names)
 	return sqlparse.Refuse(fmt.Sprintf("table %s: a rollback would fire the trigger %s, and a trial shows that it would not restore the rows: %v",
 		s.Targets[0].Table.Name, strings.Join(slices.Compact(names), " or "), failure),
 		"if the trigger derives a column, fill that in for existing rows first; otherwise do its work in the program")
+}
+
+// forbidden reports whether a trial has failed because of row-level security.
+func forbidden(s *step, err error) bool {
+	return errors.Is(err, rollback.ErrHidden) || s.OneWay() && s.dialect.Classify(err).Is(dialect.Denied)
+}
+
+// tryAsOwnRole repeats a trial with the data source's role, which may own the table, and records that for the rollback.
+func tryAsOwnRole(ctx context.Context, s *step) error {
+	j, d := s.journal, s.dialect.(dialect.SessionSwitcher)
+	if _, err := s.session.Exec(ctx, "ROLLBACK TO SAVEPOINT qiao_trial"); err != nil {
+		return err
+	}
+	path, err := d.Switch(ctx, s.session, j.path, map[string]string{"role": j.recent[0].Session["role"]}, nil)
+	if err != nil {
+		return err
+	}
+	for i, c := range j.recent {
+		j.entries[len(j.entries)-len(j.recent)+i].Session = d.Recorded(path, c.Table)
+	}
+	_, err = rollback.Try(ctx, s.dialect, s.session, j.recent)
+	return err
 }
 
 // counting returns what the server has written during work, if the statement may fire hidden triggers.

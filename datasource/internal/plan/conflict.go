@@ -126,10 +126,10 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 		c, _ := table.Column(u.Name + u.Folds)
 		value, arg := image.AsStored(d.ID(), c, s.Values[i], len(args)+1)
 		args = append(args, arg)
-		name := d.Quote(u.Name + u.Folds)
+		name, equals := d.Quote(u.Name+u.Folds), c.Equals()
 		switch {
 		case u.Folds != "":
-			name, value = "lower("+name+")", "lower("+value+")"
+			name, equals, value = "lower("+name+")", " = ", "lower("+value+")"
 		case u.Prefix > 0:
 			length := strconv.Itoa(u.Prefix)
 			if begins, text := prefixPattern(c, u.Prefix, s.Values[i]); text { // by the index
@@ -140,7 +140,7 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 		case u.Collation != "":
 			value += " COLLATE " + u.Collation
 		}
-		conditions[i] += name + " = " + value
+		conditions[i] += name + equals + value
 	}
 	return strings.Join(conditions, " AND "), args
 }

@@ -36,3 +36,13 @@ func checkUpsertTriggers(t Target) error {
 	}
 	return nil
 }
+
+// OneWay reports whether row-level security may allow the statement and forbid its undo. That is so, too, if it changes
+// several tables, since the policies of one may read another, or goes through a view, whose owner has other policies.
+func (p Plan) OneWay() bool {
+	return Writes(p.Statement) && slices.ContainsFunc(p.Targets, func(t Target) bool {
+		table, updates := t.Table, t.Statement.Kind == sqlparse.Update
+		return table.Policies && (p.Strategy == WritableCTE || len(t.Cascades()) > 0 || t.View != nil) ||
+			table.OneWayRows && !updates || table.OneWayUpdates && (updates || t.Statement.Conflict == sqlparse.Change)
+	})
+}

@@ -54,9 +54,12 @@ func (tx *transaction) wroteEarlier(ctx context.Context, debit *step) (bool, err
 	if tx.log == nil {
 		return true, nil
 	}
+	if err := tx.enter(ctx, undo.Entry{}); err != nil { // the statement's role may not read undo_log
+		return false, err
+	}
 	// Later branches have been undone.
 	records, complete, err := tx.log.Remaining(ctx, tx.Session, tx.xid)
-	if err != nil {
+	if err = cmp.Or(err, tx.enter(ctx, debit.Entry)); err != nil {
 		return false, fmt.Errorf("look for earlier changes of table %s: %w", debit.table.Name, err)
 	}
 	for _, r := range records {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // ErrDirty means that rows were changed outside global transactions. The error is a *DirtyError.
@@ -27,6 +28,11 @@ func (e *DirtyError) Error() string {
 
 // Is makes errors.Is(err, ErrDirty) true.
 func (e *DirtyError) Is(target error) bool { return target == ErrDirty }
+
+// ErrHidden is retried: another service may see the rows, or the permission may come back.
+var ErrHidden = errors.New("row-level security hides rows from the rollback, or keeps it from changing them")
+
+func hidden(table *schema.Table) error { return fmt.Errorf("table %s: %w", table.Name, ErrHidden) }
 
 // errUnaccounted is final: a retry might reach an older process, which would report success.
 var errUnaccounted = errors.New("the undo record does not account for the table's definition")

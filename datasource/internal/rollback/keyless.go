@@ -41,7 +41,7 @@ func (tx *transaction) undoKeyless(ctx context.Context, s *step) error {
 	if slices.ContainsFunc(s.After.Rows, func(row image.Row) bool { return len(row) == 0 }) {
 		return unaccounted(s, "has lost all columns by which its inserted rows are found", "take that migration back")
 	}
-	if err := cmp.Or(tx.checkEffects(s), tx.applySettings(ctx, s)); err != nil {
+	if err := cmp.Or(tx.checkEffects(s), tx.enter(ctx, s.Entry)); err != nil {
 		return err
 	}
 	tx.written.add(s)
@@ -142,6 +142,9 @@ func (tx *transaction) deleteUnshared(ctx context.Context, table *schema.Table, 
 // deleteExactly fails, so that the rollback is retried, unless n rows meet the condition.
 func (tx *transaction) deleteExactly(ctx context.Context, table *schema.Table, n int64, where string, args []any) error {
 	deleted, err := tx.Session.Exec(ctx, "DELETE FROM "+table.Quoted(tx.Dialect.ID())+" WHERE "+where, args...)
+	if err == nil && deleted < n && table.Policies {
+		return hidden(table)
+	}
 	if err == nil && deleted != n {
 		return errors.New("others have just inserted or deleted equal rows")
 	}
@@ -226,6 +229,9 @@ func (tx *transaction) deleteCopies(ctx context.Context, table *schema.Table, c 
 		}
 	}
 	deleted, err := tx.Session.Exec(ctx, tx.Dialect.DeleteSome(table, where, c.n), args...)
+	if err == nil && deleted < c.n && table.Policies {
+		return hidden(table)
+	}
 	if err == nil && deleted != c.n {
 		return c.dirty(table, fmt.Sprint(deleted))
 	}

@@ -32,16 +32,16 @@ type checkedTable struct {
 
 // table returns a table as it is now, and keeps migrations of it out.
 func (tx *transaction) table(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
-	key := [2]string{schemaName, name}
+	key := [3]string{schemaName, name, tx.path}
 	if t := tx.tables[key]; t.need >= need {
 		return t.Table, nil
 	}
-	t, err := tx.cache.Current(ctx, tx.Session, schemaName, name, need)
+	t, err := tx.cache.CurrentIn(ctx, tx.Session, tx.path, schemaName, name, need)
 	if err != nil {
 		return nil, err
 	}
 	if tx.tables == nil {
-		tx.tables = map[[2]string]checkedTable{}
+		tx.tables = map[[3]string]checkedTable{}
 	}
 	tx.tables[key] = checkedTable{t, need}
 	return t, nil
@@ -69,6 +69,9 @@ func (tx *transaction) tableOf(ctx context.Context, e undo.Entry) (*schema.Table
 
 // newStep adapts an entry to its table. utc is its twin in undolog.Stored.UTC.
 func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, error) {
+	if err := tx.enter(ctx, e); err != nil {
+		return nil, err
+	}
 	table, err := tx.tableOf(ctx, e)
 	s := &step{Entry: e, table: table}
 	if err != nil || len(rowsOf(e).Rows) == 0 {
@@ -118,9 +121,6 @@ func keyOf(e undo.Entry) (key []string) {
 func (tx *transaction) checkReplaced(ctx context.Context, s *step) error {
 	replaced := unaccounted(s, "was replaced by one without its rows", "put the former table or its rows back")
 	if s.Kind == sqlparse.Delete {
-		if err := tx.applySettings(ctx, s); err != nil {
-			return err
-		}
 		rows, err := tx.Session.Query(ctx, "SELECT 1 FROM "+s.table.Quoted(tx.Dialect.ID())+" LIMIT 1")
 		if err == nil && len(rows) == 0 {
 			return replaced

@@ -2,6 +2,7 @@
 package rollback
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,6 +54,9 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 		return protocol.BranchPhaseTwoRollbacked, nil
 	case errors.Is(err, ErrDirty), errors.Is(err, errUnaccounted), errors.Is(err, undo.ErrUndecodable):
 		return protocol.BranchPhaseTwoRollbackFailedUnretryable, err
+	case errors.Is(err, ErrHidden):
+		return protocol.BranchPhaseTwoRollbackFailedRetryable, fmt.Errorf("%w: let the policies allow it, or give the data source's "+
+			"role BYPASSRLS for the time being; or restore the rows by hand and resolve the transaction", err)
 	default:
 		return protocol.BranchPhaseTwoRollbackFailedRetryable, fmt.Errorf("its rows cannot be restored yet: %w", wrap.Unanswered(err))
 	}
@@ -60,8 +64,10 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 
 func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
+	var asStatement error // why the statements' own sessions have failed
 	for attempt := range maxAttempts {
 		tx := &transaction{how: r.dialect.Restoration(), cache: r.tables, log: r.log, xid: key.XID, optimistic: optimistic}
+		tx.ownRole = asStatement != nil
 		err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
 			record, err := r.log.Take(ctx, s, key)
 			if err == nil && record == nil && !wouldSeeRecord {
@@ -71,7 +77,10 @@ func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) 
 				return err
 			}
 			tx.Reader = rowread.Reader{Dialect: r.dialect, Session: s}
-			return tx.undoRecord(ctx, record)
+			if err = tx.undoRecord(ctx, record); err != nil && tx.needsUnset() {
+				s.(*sidepool.Session).Discard()
+			}
+			return err
 		})
 		switch class := r.dialect.Classify(err); {
 		case optimistic && class.Is(dialect.Constraint):
@@ -83,8 +92,14 @@ func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) 
 			for name := range tx.tables { // a probe does not show privileges, nor what they hide
 				r.tables.Invalidate(name[0], name[1])
 			}
-			if stale := class.Is(dialect.StaleSchema) || errors.Is(err, ErrDirty); !stale || attempt > 0 {
+			switch dirty := errors.Is(err, ErrDirty); {
+			case attempt == 0 && (dirty || class.Is(dialect.StaleSchema) || tx.needsUnset()):
+			case !tx.ownRole && tx.mayBeSession(err, class): // the role may have lost a permission that the data source has
+				asStatement = err
+			case dirty:
 				return err
+			default:
+				return cmp.Or(asStatement, err)
 			}
 		}
 	}

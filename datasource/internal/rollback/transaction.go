@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -38,9 +37,8 @@ type transaction struct {
 	// probed counts the updates of triggerReplaces.
 	probed int
 
-	tables map[[2]string]checkedTable // by schema and name
-	// settings are those of row-level security that have been applied.
-	settings map[string]string
+	tables map[[3]string]checkedTable // by schema, name and path
+	session
 	// steps are in the order of phase one.
 	steps []*step
 	// blocked are rows that wait for those of other steps.
@@ -101,7 +99,7 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 	for i, s := range slices.Backward(tx.steps) {
 		waiting := len(tx.blocked) > 0
 		err := tx.undoStep(ctx, s)
-		if waiting && errors.Is(err, ErrDirty) { // a row that is missing may be a blocked one
+		if waiting && (errors.Is(err, ErrDirty) || errors.Is(err, ErrHidden)) { // a row that is missing may be a blocked one
 			if err = tx.breakCycle(ctx); err == nil {
 				err = tx.undoStep(ctx, s)
 			}
@@ -127,6 +125,9 @@ func (tx *transaction) undoStep(ctx context.Context, s *step) error {
 		return nil
 	}
 	current, err := tx.lock(ctx, s)
+	if err == nil {
+		err = tx.checkMissing(ctx, s, current)
+	}
 	if err != nil {
 		return err
 	}
@@ -168,7 +169,7 @@ func (s *step) changedNothing() bool {
 
 // lock returns the rows of a step as they are now.
 func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
-	if err := tx.applySettings(ctx, s); err != nil {
+	if err := tx.enter(ctx, s.Entry); err != nil {
 		return image.Image{}, err
 	}
 	if s.current == nil || tx.written.affects(s) {
@@ -212,20 +213,6 @@ func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Dif
 		return image.DiffAsJava(s.table, expected, found)
 	}
 	return image.Diff(s.table, expected, found)
-}
-
-// applySettings makes row-level security show the rows that it showed the statement.
-func (tx *transaction) applySettings(ctx context.Context, s *step) error {
-	if len(s.Settings) == 0 || maps.Equal(s.Settings, tx.settings) {
-		return nil
-	}
-	for name, value := range s.Settings {
-		if _, err := tx.Session.Query(ctx, tx.how.SetLocal, name, value); err != nil {
-			return fmt.Errorf("set %s, by which policies show rows: %w", name, err)
-		}
-	}
-	tx.settings = s.Settings
-	return nil
 }
 
 // exec runs a statement unless it is empty.

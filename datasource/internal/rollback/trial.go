@@ -28,7 +28,7 @@ func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Ch
 	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, how: d.Restoration(), trial: true}
 	tx.how.Write = nil // it may change the session's settings
 	for _, c := range changes {
-		if c.Settings = nil; c.Extension != undo.Keyless { // the planner refuses triggers on the undo of those
+		if c.Extension != undo.Keyless || c.Table.Policies { // the planner refuses triggers on the undo of those
 			tx.steps = append(tx.steps, &step{Entry: c.Entry, table: c.Table})
 		}
 	}

@@ -32,15 +32,16 @@ type blockedRows struct {
 // database found an order to change them, so there is one to change them back, mostly the reverse. Rows that violate a
 // constraint are retried while others succeed, and then returned.
 func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (blocked blockedRows, err error) {
-	if err := tx.applySettings(ctx, s); err != nil {
+	if err := tx.enter(ctx, s.Entry); err != nil {
 		return blocked, err
 	}
 	tx.written.add(s)
+	all, count := rows, 0
 	for rows = slices.Clone(rows); len(rows) > 0; rows = blocked.rows {
 		slices.Reverse(rows)
 		blocked = blockedRows{step: s}
 		for _, batch := range tx.batches(s, rows) {
-			if err := tx.bisect(ctx, batch, &blocked); err != nil {
+			if err := tx.bisect(ctx, batch, &blocked, &count); err != nil {
 				return blockedRows{}, err
 			}
 		}
@@ -48,7 +49,7 @@ func (tx *transaction) write(ctx context.Context, s *step, rows []image.Row) (bl
 			break
 		}
 	}
-	return blocked, nil
+	return blocked, tx.checkCount(ctx, s, all, blocked.rows, count)
 }
 
 func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row) {
@@ -75,14 +76,19 @@ func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row
 }
 
 // bisect writes rows with one statement or, if that violates a constraint, in halves. It adds those to blocked that
-// violate one by themselves.
-func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *blockedRows) error {
+// violate one by themselves, and the database's counts to count.
+func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *blockedRows, count *int) error {
 	s := blocked.step
 	st, err := undo.Inverse(tx.Dialect.ID(), s.table, s.Kind, rows)
 	if err != nil || st.SQL == "" {
+		*count += len(rows)
 		return err
 	}
-	err = tx.guardHidden(ctx, s, len(rows), func() error { return tx.try(ctx, s.table, rows, dialect.Statement(st)) })
+	err = tx.guardHidden(ctx, s, len(rows), func() error {
+		n, err := tx.try(ctx, s.table, rows, dialect.Statement(st))
+		*count += int(n)
+		return err
+	})
 	if err == nil {
 		return nil
 	}
@@ -93,17 +99,17 @@ func (tx *transaction) bisect(ctx context.Context, rows []image.Row, blocked *bl
 		blocked.rows, blocked.violation = append(blocked.rows, rows[0]), err
 		return nil
 	}
-	if err := tx.bisect(ctx, rows[:len(rows)/2], blocked); err != nil {
+	if err := tx.bisect(ctx, rows[:len(rows)/2], blocked, count); err != nil {
 		return err
 	}
-	return tx.bisect(ctx, rows[len(rows)/2:], blocked)
+	return tx.bisect(ctx, rows[len(rows)/2:], blocked, count)
 }
 
 // try runs a statement whose failure the transaction survives, unless it is optimistic.
-func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []image.Row, st dialect.Statement) (err error) {
+func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	if !tx.optimistic && tx.Dialect.Capabilities().ErrorAborts {
 		if err := tx.exec(ctx, "SAVEPOINT qiao"); err != nil {
-			return err
+			return 0, err
 		}
 		defer func() {
 			end := "RELEASE SAVEPOINT qiao"
@@ -116,6 +122,5 @@ func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []imag
 	if tx.how.Write != nil {
 		return tx.how.Write(ctx, tx.Session, table, rows, st)
 	}
-	_, err = tx.Session.Exec(ctx, st.SQL, st.Args...)
-	return err
+	return tx.Session.Exec(ctx, st.SQL, st.Args...)
 }

@@ -35,7 +35,7 @@ func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) 
 		return l.deleteRows(ctx, s, keys)
 	}
 	where, args := l.table.Where(keys)
-	n, err := s.Exec(ctx, "DELETE FROM undo_log WHERE "+where+" AND context NOT LIKE '%subId=%'", args...)
+	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where+" AND context NOT LIKE '%subId=%'", args...)
 	if err != nil || n == int64(len(keys)) {
 		return err
 	}
@@ -55,7 +55,7 @@ func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) 
 
 func (l *Log) deleteRows(ctx context.Context, s dialect.Session, keys []Key) error {
 	where, args := l.table.Where(keys)
-	_, err := s.Exec(ctx, "DELETE FROM undo_log WHERE "+where, args...)
+	_, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
 	return err
 }
 

@@ -14,8 +14,8 @@ const maxRemaining = 32
 // Remaining reads the records of a global transaction without locking them. complete is false if it has left out some
 // that are too many, split into parts, or unreadable.
 func (l *Log) Remaining(ctx context.Context, s dialect.Session, xid string) (records []*Stored, complete bool, err error) {
-	rows, err := s.Query(ctx, fmt.Sprintf("SELECT context, rollback_info FROM undo_log WHERE xid = %s AND log_status = %d LIMIT %d",
-		l.dialect.ID().Placeholder(1), statusNormal, maxRemaining+1), xid)
+	rows, err := s.Query(ctx, fmt.Sprintf("SELECT context, rollback_info FROM %s WHERE xid = %s AND log_status = %d LIMIT %d",
+		l.table.Name(), l.dialect.ID().Placeholder(1), statusNormal, maxRemaining+1), xid)
 	if err != nil || len(rows) > maxRemaining {
 		return nil, false, err
 	}

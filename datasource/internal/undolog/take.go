@@ -12,8 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
-// ErrLateRecord means that phase one committed its record while Take looked for it. A new transaction finds it.
-var ErrLateRecord = errors.New("the undo record came while the branch was being rolled back")
+// ErrLateRecord means that phase one committed its record while Take looked for it. A new transaction finds it,
+// unless it is hidden.
+var ErrLateRecord = errors.New("the undo record came while the branch was being rolled back, " +
+	"or row-level security hides it: if this lasts, disable that for undo_log")
 
 // Stored is a record that has been read back.
 type Stored struct {
@@ -62,7 +64,12 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 	if stored.XID != key.XID || stored.BranchID != key.BranchID {
 		return nil, fmt.Errorf("%w: it names branch %d of %s", undo.ErrUndecodable, stored.BranchID, stored.XID)
 	}
-	return stored, l.deleteRows(ctx, s, append(parts, key))
+	where, args := l.table.Where(append(parts, key))
+	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
+	if err == nil && n <= int64(len(parts)) { // a repeated request would undo it again
+		err = errors.New("the undo record cannot be deleted: remove the policies, rules and triggers of undo_log")
+	}
+	return stored, err
 }
 
 func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
@@ -86,7 +93,7 @@ func (l *Log) decode(format undo.Context, content []byte) (*Stored, error) {
 // lockRows reads rows. The lock also keeps proxies from asking a replica, which may lack them.
 func (l *Log) lockRows(ctx context.Context, s dialect.Session, columns string, keys []Key) ([][]any, error) {
 	where, args := l.table.Where(keys)
-	return s.Query(ctx, "SELECT "+columns+" FROM undo_log WHERE "+where+l.dialect.ForUpdate(dialect.LockRow, ""), args...)
+	return s.Query(ctx, "SELECT "+columns+" FROM "+l.table.Name()+" WHERE "+where+l.dialect.ForUpdate(dialect.LockRow, ""), args...)
 }
 
 func partKeys(xid string, format undo.Context) (keys []Key) {

@@ -43,6 +43,7 @@ func (d *Dialect) maxPayload() int {
 	return min(d.maxPacket, driverPacket) * 2 / 5
 }
 
+func (undoTable) Name() string      { return "undo_log" }
 func (t undoTable) MaxContent() int { return t.maxContent }
 
 func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (dialect.Statement, error) {

@@ -25,7 +25,7 @@ func (d *Dialect) Restoration() dialect.Restoration {
 	}
 }
 
-func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Table, rows []image.Row, st dialect.Statement) (err error) {
+func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Table, rows []image.Row, st dialect.Statement) (n int64, err error) {
 	const errTruncated = 1265
 	st, release, err := d.stage(ctx, s, st)
 	if len(release) > 0 {
@@ -35,18 +35,18 @@ func (d *Dialect) write(ctx context.Context, s dialect.Session, table *schema.Ta
 		}()
 	}
 	if err != nil {
-		return err
+		return n, err
 	}
-	_, err = s.Exec(ctx, st.SQL, st.Args...)
+	n, err = s.Exec(ctx, st.SQL, st.Args...)
 	if sqlerr.MySQLNumber(err) != errTruncated || !hasInvalidEnum(table, rows) {
-		return err
+		return n, err
 	}
 	if _, err := s.Exec(ctx, "SET sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'"); err != nil {
-		return err
+		return n, err
 	}
-	_, err = s.Exec(ctx, st.SQL, st.Args...)
+	n, err = s.Exec(ctx, st.SQL, st.Args...)
 	_, reset := s.Exec(ctx, "SET sql_mode = "+strictMode)
-	return wrap.Also(err, reset)
+	return n, wrap.Also(err, reset)
 }
 
 // hasInvalidEnum reports whether a row has the empty text in an ENUM without that value. MySQL stores it in place of

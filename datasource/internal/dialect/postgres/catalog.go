@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"regexp"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/meta"
@@ -15,12 +16,15 @@ func (d *Dialect) IsTemporary(ctx context.Context, s dialect.Session, schemaName
 	return len(rows) > 0, err
 }
 
+var setStatement = regexp.MustCompile(`(?i)\b(RE)?SET\s`)
+
 func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch, call sqlparse.Call) (dialect.Function, error) {
-	f := dialect.Function{Remedy: "if it only reads, declare it STABLE"}
+	f := dialect.Function{Remedy: "if it only reads, declare it STABLE", Sets: call.Name == "set_config"}
 	stored, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
 	for _, one := range stored {
 		writes, calls := sqlparse.Body(schema.PostgreSQL, one.Body)
 		f.Writes, f.Calls = f.Writes || writes || one.Writes, append(f.Calls, calls...)
+		f.Sets = f.Sets || setStatement.MatchString(one.Body)
 	}
 	return f, err
 }

@@ -35,6 +35,8 @@ func (*Dialect) Classify(err error) (class dialect.Class) {
 		class |= dialect.Deadlock
 	case state == "23505": // unique_violation
 		class |= dialect.Duplicate | dialect.Constraint
+	case state == "23503": // foreign_key_violation
+		class |= dialect.ForeignKey | dialect.Constraint
 	case strings.HasPrefix(state, "23"):
 		class |= dialect.Constraint
 	case state == "42501": // insufficient_privilege

@@ -22,12 +22,20 @@ func (*Dialect) SessionSetup(bool) string {
 
 func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
-		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED", SetLocal: "SELECT set_config($1, $2, true)",
+		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED", SkipTakenKey: skipTakenKey,
 		OneStatement: true, // foreign keys are checked at its end
 		TableName:    recordedName, Retype: image.Retyped, ChangedRows: changedRows, ColumnSlots: columnSlots,
 		Zoned:     func(declared string) bool { return strings.Contains(declared, "with time zone") },
 		LocalZone: "SELECT 1 WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() - INTERVAL '6 months') <> 0",
 	}
+}
+
+func skipTakenKey(table *schema.Table) string {
+	var key []string
+	for _, name := range table.PrimaryKey {
+		key = append(key, schema.PostgreSQL.Quote(name))
+	}
+	return " ON CONFLICT (" + strings.Join(key, ", ") + ") DO NOTHING"
 }
 
 // recordedName takes the schema from the images if the statement named none. They have it unless it is "public".

@@ -22,8 +22,13 @@ func (d *Dialect) OpenUndoTable(ctx context.Context, s dialect.Session) (dialect
 	}
 	quoted := d.QuoteTable(name, "undo_log")
 	insert := "INSERT INTO " + quoted + " (" + dialect.UndoColumns + ") VALUES ($1, $2, $3, $4, $5, now(), now())"
-	return undoTable{name, quoted, insert}, nil
+	table := undoTable{name, quoted, insert}
+	missing, err := table.MissingPrivileges(ctx, s)
+	d.own.writesRecords = err == nil && len(missing) == 0 // the first change reports either
+	return table, nil
 }
+
+func (t undoTable) Name() string { return t.quoted }
 
 func (undoTable) MaxContent() int { return 0 }
 
@@ -47,8 +52,8 @@ func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 		" AND ((xid, branch_id) IN (SELECT * FROM unnest($1::text::text[], $2::text::bigint[]))) IS TRUE", arrays // no join to plan
 }
 
-func (undoTable) Purge(limit int) string {
-	return "DELETE FROM undo_log WHERE id IN (SELECT id FROM undo_log WHERE log_created <= " +
+func (t undoTable) Purge(limit int) string {
+	return "DELETE FROM " + t.quoted + " WHERE id IN (SELECT id FROM " + t.quoted + " WHERE log_created <= " +
 		"LOCALTIMESTAMP - CAST($1 AS bigint) * INTERVAL '1 second' LIMIT " + strconv.Itoa(limit) + ")"
 }
 

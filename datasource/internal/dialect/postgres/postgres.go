@@ -19,6 +19,7 @@ type Dialect struct {
 	dialect.Codec
 	tables *meta.Cache
 	caps   dialect.Capabilities
+	own    ownSession
 }
 
 // New returns the dialect of one database.
@@ -42,7 +43,7 @@ const oldestVersion = 12
 
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	rows, err := s.Query(ctx, "SELECT current_setting('server_version_num'), current_setting('standard_conforming_strings'), "+
-		"current_setting('server_encoding')")
+		"current_setting('server_encoding'), "+meta.PostgresSession)
 	if err != nil {
 		return "", fmt.Errorf("ask for the server's settings: %w", err)
 	}
@@ -58,6 +59,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	case dialect.Text(rows[0][2]) != "UTF8":
 		return "", fmt.Errorf("the database is encoded in %s: AT needs UTF8", dialect.Text(rows[0][2]))
 	}
+	d.own = newOwnSession(dialect.Text(rows[0][3]), version)
 	d.caps.MergeReturns, d.caps.ReturnsOld = version >= 17, version >= 18
 	// Pgpool-II routes the statements of a batch to different servers, and may then hang. Only it knows this command.
 	_, unknown := s.Exec(ctx, "SHOW pool_version")

@@ -39,6 +39,7 @@ func (*Dialect) OpenUndoTable(context.Context, dialect.Session) (dialect.UndoTab
 
 type undoTable struct{}
 
+func (undoTable) Name() string    { return "undo_log" }
 func (undoTable) MaxContent() int { return 0 }
 
 // Insert gives the row the last generated key. A record that has this key gets another: nothing refers to it.

@@ -1,0 +1,130 @@
+package postgres
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+var _ dialect.SessionSwitcher = (*Dialect)(nil)
+
+// ownSession describes AT's own connections.
+type ownSession struct {
+	// text is their meta.PostgresSession, and settings the same by name.
+	text     string
+	settings map[string]string
+	// maySetRole is the argument of pg_has_role for the permission to SET ROLE.
+	maySetRole string
+	// writesRecords means that their role has all privileges on undo_log.
+	writesRecords bool
+}
+
+func newOwnSession(text string, version int64) ownSession {
+	own := ownSession{text: text, settings: parseSession(text), maySetRole: "SET"}
+	if version < 16 {
+		own.maySetRole = "MEMBER"
+	}
+	return own
+}
+
+func parseSession(text string) map[string]string {
+	var values [2]string
+	_ = json.Unmarshal([]byte(text), &values) // the server has built it
+	return map[string]string{"role": values[0], "search_path": values[1]}
+}
+
+func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, error) {
+	session, err := dialect.QueryText(ctx, s, "SELECT "+meta.PostgresSession)
+	return d.Path(session), err
+}
+
+func (d *Dialect) Path(session string) string {
+	if session == d.own.text {
+		return ""
+	}
+	return session
+}
+
+// Recorded includes the data source's own settings only where they matter, for a process with another DSN.
+func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
+	switch {
+	case path != "":
+		return parseSession(path)
+	case table.Policies || len(table.Triggers) > 0:
+		return d.own.settings
+	}
+	return nil
+}
+
+func (*Dialect) TableSettings(ctx context.Context, s dialect.Session, table *schema.Table) (map[string]string, error) {
+	list, args := make([]string, len(table.Settings)), make([]any, len(table.Settings))
+	for i, name := range table.Settings {
+		list[i], args[i] = fmt.Sprintf("current_setting($%d, true)", i+1), name
+	}
+	rows, err := s.Query(ctx, "SELECT "+strings.Join(list, ", "), args...)
+	if err != nil {
+		return nil, fmt.Errorf("read the settings of the policies and triggers of table %s: %w", table.Name, err)
+	}
+	values := map[string]string{}
+	for i, name := range table.Settings {
+		if rows[0][i] != nil {
+			values[name] = dialect.Text(rows[0][i])
+		}
+	}
+	return values, nil
+}
+
+// Switch relies on a select list being evaluated from left to right.
+func (d *Dialect) Switch(ctx context.Context, s dialect.Session, path string, from, to map[string]string) (string, error) {
+	value := func(settings map[string]string, name string) any {
+		if v, ok := settings[name]; ok {
+			return v
+		} else if v, ok := d.own.settings[name]; ok {
+			return v
+		}
+		return nil // resets it
+	}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to))
+	slices.Sort(names)
+	var list []string
+	var args []any
+	for _, name := range slices.Compact(names) {
+		switch v, n := value(to, name), len(args)+1; {
+		case v == value(from, name):
+		case name == "role" && v != "none":
+			list = append(list, fmt.Sprintf(`set_config('role', COALESCE((SELECT rolname::text FROM pg_catalog.pg_roles
+				WHERE rolname = $%d::text AND pg_has_role(session_user, oid, '%s')), $%d), true)`, n, d.own.maySetRole, n+1))
+			args = append(args, v, d.own.settings[name])
+		default:
+			list, args = append(list, fmt.Sprintf("set_config($%d, $%d, true)", n, n+1)), append(args, name, v)
+		}
+	}
+	if len(list) == 0 {
+		return path, nil
+	}
+	rows, err := s.Query(ctx, "SELECT "+strings.Join(list, ", ")+", "+meta.PostgresSession, args...)
+	if err != nil {
+		return path, fmt.Errorf("take the role and the settings of the statement: %w", err)
+	}
+	return d.Path(dialect.Text(rows[0][len(list)])), nil
+}
+
+// AsOwnRole spares the application's roles any privilege on undo_log, which has the rows of all tenants. Deferred
+// triggers run after the INSERT, and need the application's role again.
+func (d *Dialect) AsOwnRole(ctx context.Context, s dialect.Session, path string, insert dialect.Statement) (dialect.Statement, error) {
+	own := d.own.settings["role"]
+	if path == "" || !d.own.writesRecords || parseSession(path)["role"] == own {
+		return insert, nil
+	}
+	role, err := dialect.QueryText(ctx, s, "SELECT current_setting('role'), set_config('role', $1, true)", own)
+	insert.Args = append(insert.Args, role)
+	insert.SQL += fmt.Sprintf(" RETURNING set_config('role', $%d, true)", len(insert.Args))
+	return insert, err
+}

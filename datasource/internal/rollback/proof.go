@@ -1,0 +1,81 @@
+package rollback
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/undo"
+)
+
+// checkCount checks that the inverse statements have reached all rows but the blocked ones. Policies, rules and triggers
+// skip rows without an error. But a count also leaves out rows that a cascade took first, and may leave out those that
+// kept their values. So if it is too low, the rows decide.
+func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []image.Row, count int) error {
+	due := len(rows) - len(blocked)
+	if count == due {
+		return nil
+	}
+	failure := unaccounted(s, fmt.Sprintf("let the undo of %d rows change %d", due, count), "disable its rules and triggers for the time being")
+	if count > due {
+		return failure
+	}
+	if s.table.Policies {
+		if failure = hidden(s.table); s.Kind == sqlparse.Insert { // rows that are left may be invisible by now
+			return failure
+		}
+	}
+	_, written, err := image.Split(s.table, image.Image{Rows: rows}, image.Image{Rows: blocked})
+	if err != nil {
+		return err
+	}
+	if s.Kind == sqlparse.Update && tx.Dialect.Capabilities().CountsChanged {
+		if altered, _, err := image.Altered(s.table, written, *s.current); err == nil && len(altered.Rows) > 0 && count >= len(altered.Rows) {
+			return nil
+		}
+	}
+	expected := written
+	if s.Kind == sqlparse.Insert {
+		expected = image.Image{}
+	}
+	found, err := tx.Current(ctx, s.table, written)
+	if err != nil {
+		return err
+	}
+	if difference, err := tx.compareUnstamped(ctx, s, expected, found); err != nil || difference == nil {
+		return err
+	}
+	return failure
+}
+
+// checkMissing fails unless the rows of the after image that the session has not found are really gone.
+func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.Image) error {
+	if !s.table.Policies {
+		return nil
+	}
+	_, missing, err := image.Split(s.table, s.After, current)
+	for _, row := range missing.Rows {
+		if gone, err := tx.isGone(ctx, s, row); err != nil || !gone {
+			return cmp.Or(err, hidden(s.table))
+		}
+	}
+	return err
+}
+
+// isGone inserts a row, and takes that back. No policy hides a row from its key's index.
+func (tx *transaction) isGone(ctx context.Context, s *step, row image.Row) (gone bool, err error) {
+	rows := image.Image{Rows: []image.Row{row}}
+	insert, err := undo.Inverse(tx.Dialect.ID(), s.table, sqlparse.Delete, rows.Rows)
+	if err = cmp.Or(err, tx.exec(ctx, "SAVEPOINT qiao_gone")); err != nil {
+		return false, err
+	}
+	n, refused := tx.Session.Exec(ctx, insert.SQL+tx.how.SkipTakenKey(s.table), insert.Args...)
+	if gone = tx.Dialect.Classify(refused).Is(dialect.Duplicate | dialect.ForeignKey); n == 1 { // those are checked after the key
+		rows, err = tx.Current(ctx, s.table, rows) // a trigger may have given it another key
+		gone = len(rows.Rows) == 1
+	}
+	return gone, cmp.Or(err, tx.exec(ctx, "ROLLBACK TO SAVEPOINT qiao_gone"), tx.exec(ctx, "RELEASE SAVEPOINT qiao_gone"))
+}

@@ -1,0 +1,77 @@
+package meta
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// policyCommands are the letters of the commands to which a policy applies.
+var policyCommands = map[string]string{"r": "SELECT", "a": "INSERT", "w": "UPDATE", "d": "DELETE"}
+
+// postgresPolicies looks at the row-level security that applies to the connection's user:
+// a rollback runs on another connection, and has to see the same rows there.
+func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
+	rows, err := conn.Query(ctx, `SELECT p.polname::text, COALESCE(p.polcmd, '')::text, COALESCE(p.polpermissive, false)::text,
+		concat_ws(' ', pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid), (SELECT string_agg(pg_get_functiondef(f.oid), ' ')
+			FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_proc AS f ON f.oid = d.refobjid AND f.prokind = 'f'
+			WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass))::text,
+		pg_get_expr(p.polqual, p.polrelid), pg_get_expr(COALESCE(p.polwithcheck, p.polqual), p.polrelid)
+		FROM (SELECT $1::text::oid AS oid) AS t LEFT JOIN pg_catalog.pg_policy AS p ON p.polrelid = t.oid
+			AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
+		WHERE row_security_active(t.oid) ORDER BY 1`, postgresOID(t))
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	const remedy = "use a role with BYPASSRLS for this data source, or change the table outside global transactions"
+	t.Policies = true
+	allowed := map[string]bool{}
+	type condition struct {
+		permissive bool
+		text       string
+	}
+	using, check := map[string]map[condition]bool{}, map[string]map[condition]bool{} // by command
+	for letter := range policyCommands {
+		using[letter], check[letter] = map[condition]bool{}, map[condition]bool{}
+	}
+	for _, row := range rows {
+		r := record{values: row}
+		policy, command, permissive, text := r.text(0), r.text(1), r.text(2) == "true", r.text(3)
+		if r.err != nil {
+			return r.err
+		}
+		for letter := range policyCommands {
+			if command == "*" || command == letter {
+				allowed[letter] = allowed[letter] || permissive
+				using[letter][condition{permissive, r.text(4)}], check[letter][condition{permissive, r.text(5)}] = true, true
+			}
+		}
+		if computesSetting(text) {
+			t.Hazards = append(t.Hazards, schema.Hazard{
+				Insert: true, Update: true, Delete: true,
+				Reason: fmt.Sprintf("the row-level security policy %s reads a setting whose name is computed, so a rollback might not see the rows", policy),
+				Remedy: remedy,
+			})
+		}
+	}
+	// The policies for SELECT have passed the rows of both images. A rollback locks rows under those for UPDATE.
+	t.OneWayUpdates = !maps.Equal(using["w"], check["w"])
+	t.OneWayRows = !maps.Equal(check["a"], using["d"]) || !maps.Equal(check["a"], using["w"])
+	for _, need := range []struct {
+		letters, change string
+		hazard          schema.Hazard
+	}{{"rwd", afterInsert, schema.Hazard{Insert: true}}, {"raw", afterDelete, schema.Hazard{Delete: true}}} {
+		for _, letter := range strings.Split(need.letters, "") {
+			if !allowed[letter] {
+				h := need.hazard
+				h.Reason = fmt.Sprintf("no row-level security policy lets the user %s its rows, which a rollback needs after %s", policyCommands[letter], need.change)
+				h.Remedy = "add a policy FOR " + policyCommands[letter] + ", or " + remedy
+				t.Hazards = append(t.Hazards, h)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,132 @@
+package meta
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+var (
+	readsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(`)
+	namesSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'+([^']+)'`)
+	joinsSetting = regexp.MustCompile(`(?i)\bcurrent_setting"?\s*\(\s*'[^']*'\s*\|\|`)
+	// namePart is a literal from which a function might build the name of a setting.
+	namePart = regexp.MustCompile(`'([A-Za-z_][\w.]*)%?s?'`)
+	// identifier has the dot that follows a qualifier in its last group. Quotes in comments and literals need not be
+	// paired, so quotedIdentifier is searched separately.
+	identifier       = regexp.MustCompile(`([\pL_][\pL\d_$]*)"?(\.?)`)
+	quotedIdentifier = regexp.MustCompile(`"((?:[^"\n]|"")+)"(\.?)`)
+)
+
+func computesSetting(code string) bool {
+	return len(namesSetting.FindAllString(code, -1)) < len(readsSetting.FindAllString(code, -1))
+}
+
+// Queries for the code that runs when a table's rows change.
+const (
+	postgresPolicyCode = `SELECT concat_ws(' ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid))
+		FROM pg_catalog.pg_policy WHERE polrelid = $1::text::oid`
+	postgresTriggerCode = `SELECT pg_get_triggerdef(oid) FROM pg_catalog.pg_trigger WHERE NOT tgisinternal AND tgenabled <> 'D'
+		AND tgrelid = ANY (ARRAY(SELECT relid::oid FROM pg_catalog.pg_partition_tree($1::text::oid)) || $1::text::oid)`
+	// postgresNamedCode reads the functions, views and policies that some names may mean. It takes no lock on the
+	// tables of other tenants' schemas.
+	postgresNamedCode = `WITH names AS (SELECT json_array_elements_text($1::text::json)::name AS name),
+		schemas AS (SELECT oid FROM pg_catalog.pg_namespace
+			WHERE nspname <> 'pg_catalog' AND (nspname IN (TABLE names) OR nspname = ANY (current_schemas(false)))),
+		relations AS (SELECT oid, relkind FROM pg_catalog.pg_class WHERE relname IN (TABLE names) AND relnamespace IN (TABLE schemas))
+		SELECT pg_get_functiondef(oid) FROM pg_catalog.pg_proc
+			WHERE prokind = 'f' AND proname IN (TABLE names) AND pronamespace IN (TABLE schemas)
+		UNION ALL SELECT pg_get_viewdef(oid) FROM relations WHERE relkind = 'v'
+		UNION ALL SELECT concat_ws(' ', pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid))
+			FROM pg_catalog.pg_policy WHERE polrelid IN (SELECT oid FROM relations)`
+)
+
+// postgresSettings finds the settings that policies and triggers read. PostgreSQL cannot list the custom settings of a
+// session, so their names have to come from the code.
+func postgresSettings(ctx context.Context, conn Queryer, t *schema.Table) error {
+	var names []string
+	if t.Policies {
+		code, used, err := reachableCode(ctx, conn, postgresPolicyCode, t)
+		if err != nil {
+			return err
+		}
+		if names = settingNames(code); used[t.Name] { // a change may take away the permission for its own inverse
+			t.OneWayUpdates, t.OneWayRows = true, true
+		}
+	}
+	if len(t.Triggers) > 0 {
+		code, _, err := reachableCode(ctx, conn, postgresTriggerCode, t)
+		if err != nil {
+			return err
+		}
+		names = append(names, settingNames(code)...)
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	// Some settings cannot be changed, or not in the middle of a transaction.
+	rows, err := conn.Query(ctx, `SELECT DISTINCT name FROM json_array_elements_text($1::text::json) AS n (name)
+		WHERE COALESCE((SELECT s.context = 'user' AND s.name !~ '^transaction_' FROM pg_catalog.pg_settings AS s WHERE lower(s.name) = n.name),
+			name ~ '[.].*[^.]$' OR name = 'role') ORDER BY 1`, jsonList(names))
+	for _, row := range rows {
+		t.Settings = append(t.Settings, (&record{values: row}).text(0))
+	}
+	return err
+}
+
+// reachableCode returns the texts of a query, and those of everything that they mention, at any depth. It goes by
+// names, because PostgreSQL records no dependencies for the bodies of functions. used is false for mere qualifiers.
+func reachableCode(ctx context.Context, conn Queryer, query string, t *schema.Table) (code string, used map[string]bool, err error) {
+	used, texts := map[string]bool{}, map[string]bool{}
+	for arg := postgresOID(t); ; query, arg = postgresNamedCode, jsonList(slices.Collect(maps.Keys(used))) {
+		rows, err := conn.Query(ctx, query, arg)
+		if err != nil {
+			return "", nil, err
+		}
+		known := len(used)
+		for _, row := range rows {
+			text := (&record{values: row}).text(0)
+			texts[text] = true
+			for _, m := range slices.Concat(identifier.FindAllStringSubmatch(strings.ToLower(text), -1), quotedIdentifier.FindAllStringSubmatch(text, -1)) {
+				name := strings.ReplaceAll(m[1], `""`, `"`)
+				used[name] = used[name] || m[2] == ""
+			}
+		}
+		if len(used) == known {
+			return strings.Join(slices.Sorted(maps.Keys(texts)), "\n"), used, nil
+		}
+	}
+}
+
+// settingNames may list too many. Where a name is computed, it lists each literal that looks like one, by itself or
+// behind a prefix such as 'app.'.
+func settingNames(code string) (names []string) {
+	code = strings.ToLower(code)
+	for _, m := range namesSetting.FindAllStringSubmatch(code, -1) {
+		names = append(names, m[1])
+	}
+	if !computesSetting(code) && !joinsSetting.MatchString(code) {
+		return names
+	}
+	parts := namePart.FindAllStringSubmatch(code, -1)
+	for _, first := range parts {
+		if strings.HasSuffix(first[1], ".") {
+			for _, second := range parts {
+				names = append(names, first[1]+second[1])
+			}
+		} else if strings.Contains(first[1], ".") {
+			names = append(names, first[1])
+		}
+	}
+	return names
+}
+
+func jsonList(texts []string) string {
+	list, _ := json.Marshal(texts) // strings always can be
+	return string(list)
+}
