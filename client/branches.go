@@ -3,13 +3,14 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
@@ -173,10 +174,10 @@ func (b branches) ReportBranch(ctx context.Context, r rm.Report) error {
 	return err
 }
 
-// wait is a value of protocol.HeadWait. A request must be answered before it counts as lost.
-func (b branches) wait(wait time.Duration) string {
+// wait caps how long a node keeps a request, which must be answered before it counts as lost.
+func (b branches) wait(wait time.Duration) ext.Millis {
 	longest := max(b.c.timeouts.Load().rm/attemptsPerTimeout, minAttemptTimeout) / 2
-	return strconv.FormatInt(min(max(wait, 0), longest).Milliseconds(), 10)
+	return ext.MillisOf(min(max(wait, 0), longest))
 }
 
 func (b branches) CheckLocks(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string) error {
@@ -214,43 +215,43 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	return nil
 }
 
-// CheckTables implements rm.TableChecker. A coordinator without this extension sees a query for no rows, and its
-// response lacks the confirmation that tables were checked.
+// CheckTables implements rm.TableChecker.
 func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables []string) error {
 	const op = "check the locks of whole tables"
-	var key strings.Builder
-	for _, table := range tables {
-		key.WriteString(table + ":;")
-	}
-	answer, err := b.call(ctx, op, request{
-		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: key.String()},
-		xid:     x, tables: true,
+	check := ext.CheckTables{Tables: tables}
+	answer, result, err := b.queryConfirmed(ctx, op, request{
+		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: check.LockKey()},
+		xid:     x, needs: ext.CanCheckTables, head: check.Head(),
 	})
+	switch {
+	case errors.Is(err, errors.ErrUnsupported):
+		return fmt.Errorf("%s: %w", op, rm.ErrNoTableLocks)
+	case err == nil && !result.Lockable:
+		return &rm.LockConflict{Holder: ext.ParseConflict(answer.Head).Holder, Message: "it has changed rows of " + strings.Join(tables, ", ")}
+	}
+	return err
+}
+
+// queryConfirmed sends a lock query without rows. A coordinator that does not know its operation finds them all free,
+// so an answer without a confirmation is errors.ErrUnsupported.
+func (b branches) queryConfirmed(ctx context.Context, op string, r request) (reply, *protocol.GlobalLockQueryResult, error) {
+	answer, err := b.call(ctx, op, r)
 	if err != nil {
-		return err
+		return answer, nil, err
 	}
 	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
-	switch {
-	case err != nil:
-		return err
-	case answer.Head[protocol.HeadTables] == "":
-		return fmt.Errorf("%s: %w", op, rm.ErrNoTableLocks)
-	case !result.Lockable:
-		return &rm.LockConflict{Holder: answer.Head[protocol.HeadHolder], Message: "it has changed rows of " + strings.Join(tables, ", ")}
+	if err == nil && !ext.OpOf(r.head).Confirmed(answer.Head) {
+		err = errors.ErrUnsupported
 	}
-	return nil
+	return answer, result, err
 }
 
 func lockConflict(answer rpc.Response, result protocol.TxResult) *rm.LockConflict {
-	conflict := &rm.LockConflict{
-		Holder:   answer.Head[protocol.HeadHolder],
-		FailFast: result.Exception == protocol.ExceptionLockKeyConflictFailFast,
-		Message:  result.Message,
+	c := ext.ParseConflict(answer.Head)
+	return &rm.LockConflict{
+		Holder: c.Holder, Deadlock: c.Deadlock != "", Message: cmp.Or(c.Deadlock, result.Message),
+		FailFast: c.Deadlock != "" || result.Exception == protocol.ExceptionLockKeyConflictFailFast,
 	}
-	if deadlock := answer.Head[protocol.HeadDeadlock]; deadlock != "" {
-		conflict.FailFast, conflict.Deadlock, conflict.Message = true, true, deadlock
-	}
-	return conflict
 }
 
 func (b branches) call(ctx context.Context, op string, r request) (reply, error) {
@@ -270,5 +271,5 @@ func (b branches) call(ctx context.Context, op string, r request) (reply, error)
 		protocol.ExceptionGlobalTransactionStatusInvalid, protocol.ExceptionTransactionTimeout:
 		kind = rm.ErrNotActive
 	}
-	return answer, fmt.Errorf("%s: %w: %s (%s)", op, kind, result.Message, result.Exception)
+	return answer, ext.ParseFailure(answer.Head).Code.Wrap(fmt.Errorf("%s: %w: %s (%s)", op, kind, result.Message, result.Exception))
 }

@@ -5,13 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -35,22 +36,16 @@ type request struct {
 	forQiao protocol.Message
 	// xid is the transaction it is about; its node is preferred. May be empty.
 	xid string
-	// key and wait (protocol.HeadWait) go to nodes that understand them.
-	key, wait string
-	// holder makes the lock query a reservation, which the node may keep for keptFor.
-	holder  string
+	// key, wait and shared are as in ext.Register.
+	key    string
+	wait   ext.Millis
+	shared int
+	// head is the extension of any request but a registration or a check of rows.
+	head ext.Head
+	// needs is what a node must support, or the request fails with errors.ErrUnsupported.
+	needs ext.Capabilities
+	// keptFor is how long the node may keep a reservation.
 	keptFor time.Duration
-	// delivery makes the lock query a claim of the request key.
-	delivery string
-	// tables: the lock query is about whole tables.
-	tables bool
-	// late: the rollback is because the transaction took too long.
-	late bool
-	// businessKey is protocol.HeadBusinessKey, and cause protocol.HeadCause.
-	businessKey, cause string
-	// shared is protocol.HeadShared, and sharing protocol.HeadSharing.
-	shared  int
-	sharing bool
 }
 
 // choose returns the criteria for the link of the attempt after last.
@@ -59,61 +54,34 @@ func (r request) choose(last *link, v retryDecision) criteria {
 	if address, _, err := xid.Parse(r.xid); err == nil {
 		c.address, _ = naming.FromSeata(address) // what is no address matches no node
 	}
-	isQiao := func(l *link) bool { return l.qiao }
 	switch {
 	case kindOf(r.message) == kindBegin:
 		c.fits = func(l *link) bool { return !l.leaving }
-	case r.holder != "":
-		c.prefer = func(l *link) bool { return l.reserves }
-	case v == retryPreferQiao, r.delivery != "":
-		c.prefer = isQiao
+	case r.needs != 0:
+		c.prefer = func(l *link) bool { return l.can.Has(r.needs) }
+	case v == retryPreferQiao:
+		c.prefer = (*link).qiao
 	case v == retryOnlyQiao:
-		c.fits = isQiao
+		c.fits = (*link).qiao
 	}
 	return c
 }
 
 // messageFor returns the message and head map to send over l.
-func (r request) messageFor(l *link) (message protocol.Message, head map[string]string) {
-	message = r.message
-	if r.forQiao != nil && l.qiao {
-		message = r.forQiao
+func (r request) messageFor(l *link) (protocol.Message, ext.Head) {
+	if !l.qiao() {
+		return r.message, nil
 	}
-	if !l.qiao || r.key == "" && r.wait == "" && !r.tables && !r.late && !r.sharing && r.businessKey == "" && r.cause == "" {
-		return message, nil
+	// These are on the hot path, so they are encoded only for a node that reads them.
+	switch r.message.(type) {
+	case *protocol.BranchRegister:
+		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared}.Head()
+	case *protocol.GlobalLockQuery:
+		if r.head == nil {
+			r.head = ext.CheckRows{Wait: r.wait}.Head()
+		}
 	}
-	head = make(map[string]string, 2)
-	if r.key != "" {
-		head[protocol.HeadRequest] = r.key
-	}
-	if r.wait != "" {
-		head[protocol.HeadWait] = r.wait
-	}
-	if r.holder != "" {
-		head[protocol.HeadReserve] = r.holder
-	}
-	if r.delivery != "" {
-		head[protocol.HeadDelivery] = r.delivery
-	}
-	if r.tables {
-		head[protocol.HeadTables] = "1"
-	}
-	if r.shared > 0 {
-		head[protocol.HeadShared] = strconv.Itoa(r.shared)
-	}
-	if r.sharing {
-		head[protocol.HeadSharing] = "1"
-	}
-	if r.businessKey != "" {
-		head[protocol.HeadBusinessKey] = r.businessKey
-	}
-	if r.cause != "" {
-		head[protocol.HeadCause] = r.cause
-	}
-	if r.late {
-		head[protocol.HeadLate] = "1"
-	}
-	return message, head
+	return cmp.Or(r.forQiao, r.message), r.head
 }
 
 // reply is the response to a request. inDoubt: an earlier or unanswered attempt may have been executed.
@@ -126,10 +94,14 @@ type reply struct {
 // request in errors.
 func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r request) (answer reply, err error) {
 	ctx, span := tracing.Start(ctx, "qiao "+op, r.xid)
-	tracing.SetBusinessKey(span, r.businessKey)
+	tracing.SetBusinessKey(span, ext.ParseBegin(r.head).BusinessKey)
 	defer func() {
 		if begun, ok := answer.Message.(*protocol.GlobalBeginResult); ok {
 			tracing.SetXID(span, begun.XID)
+		}
+		if errors.Is(err, errors.ErrUnsupported) { // an answer, not a fault
+			tracing.End(span, nil)
+			return
 		}
 		tracing.End(span, cmp.Or(err, refusalIn(answer.Response)))
 	}()
@@ -150,11 +122,11 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r r
 			}
 			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: err}
 		}
-		if r.holder != "" && !l.reserves {
+		if !l.can.Has(r.needs) {
 			return reply{}, errors.ErrUnsupported
 		}
 		h, earlier := all.send(ctx, l, r), s.inDoubt
-		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao
+		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao()
 		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
 		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
 		switch v = s.next(); v {
@@ -181,8 +153,8 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r r
 // busyDelay is the back-off for an overloaded node. It grows with each refusal, and has jitter so that clients do not
 // retry in step.
 func busyDelay(answer rpc.Response, refusals int) time.Duration {
-	millis, err := strconv.ParseUint(answer.Head[protocol.HeadBusy], 10, 16)
-	if err != nil || millis == 0 {
+	millis := ext.ParseFailure(answer.Head).Busy.N
+	if millis <= 0 || millis > math.MaxUint16 {
 		return 0
 	}
 	least := time.Duration(millis) * time.Millisecond << min(refusals, 5)
@@ -228,7 +200,7 @@ func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
 		return h
 	}
 	message, head := r.messageFor(l)
-	if !l.qiao {
+	if !l.qiao() {
 		answer, err := l.conn.Call(ctx, message, nil)
 		return attemptResult{l, answer, err}
 	}

@@ -2,29 +2,23 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/qiao-tx/qiao/internal/claim"
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// claim is a claim.Func. A coordinator without this extension sees a query for no rows, and does not confirm the claim.
+// claim is a claim.Func.
 func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (bool, error) {
 	const op = "claim request"
-	answer, err := b.call(ctx, op, request{
+	_, result, err := b.queryConfirmed(ctx, op, request{
 		message: &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.Service},
-		xid:     r.XID, key: r.ID, delivery: delivery,
+		xid:     r.XID, key: r.ID, needs: ext.CanClaim, head: ext.Claim{Delivery: delivery, RequestKey: r.ID}.Head(),
 	})
-	if err != nil {
-		return false, err
-	}
-	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
-	if err != nil {
-		return false, err
-	}
-	if answer.Head[protocol.HeadDelivery] == "" {
+	if errors.Is(err, errors.ErrUnsupported) {
 		return false, fmt.Errorf("%s: the coordinator is Java's or an older Qiao: upgrade all its nodes", op)
 	}
-	return result.Lockable, nil
+	return err == nil && result.Lockable, err
 }

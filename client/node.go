@@ -15,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -200,7 +201,7 @@ func (c *Client) session(ctx context.Context, address string) (used bool, err er
 		}
 		return false, fmt.Errorf("register with the coordinator at %s: %w", address, err)
 	}
-	c.log.Info("connected to the coordinator", "address", address, "qiao", l.qiao)
+	c.log.Info("connected to the coordinator", "address", address, "qiao", l.qiao())
 	select {
 	case <-conn.Done():
 		err = conn.Err()
@@ -235,28 +236,27 @@ func flush(conn *rpc.Conn) {
 func (c *Client) handshake(ctx context.Context, l *link) error {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.ConnectTimeout)
 	defer cancel()
-	head := extensionHead()
+	hello := ext.Hello{Capabilities: ext.Extended}
 	if c.cfg.Token != nil {
 		token, err := c.cfg.Token()
 		if err != nil {
 			return fmt.Errorf("%w of the application %q: %w", errToken, c.cfg.ApplicationID, err)
 		}
-		head[protocol.HeadToken] = token
+		hello.Token = token
 	}
-	answer, err := l.conn.Call(ctx, &protocol.RegisterTM{Identity: c.identity()}, head)
+	answer, err := l.conn.Call(ctx, &protocol.RegisterTM{Identity: c.identity()}, hello.Head())
 	if err != nil {
 		return err
 	}
+	welcome := ext.ParseWelcome(answer.Head)
 	tmResult, ok := answer.Message.(*protocol.RegisterTMResult)
 	switch {
 	case !ok:
 		return unexpectedResponse(answer.Message, "the registration of a transaction manager")
 	case !tmResult.Identified:
-		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, reason(cmp.Or(tmResult.Message, answer.Head[protocol.HeadReason])))
+		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, reason(cmp.Or(tmResult.Message, welcome.Reason)))
 	}
-	l.qiao = answer.Head[protocol.HeadLevel] != ""
-	l.reserves = answer.Head[protocol.HeadReserve] != ""
-	l.reserveFirst = answer.Head[protocol.HeadReserve] == protocol.ReserveFirst
+	l.can = welcome.Capabilities
 	for {
 		// The generation is read before the resources, so that one added between the two is at worst registered
 		// twice.
@@ -276,13 +276,13 @@ const maxDatabases = 16 << 10
 // registerResources registers resources with the node. An empty list announces the
 // resource manager.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
-	head := extensionHead()
-	if databases := strings.Join(c.resources.DatabaseIDs(ids), ","); l.qiao && strings.Trim(databases, ",") != "" && len(databases) < maxDatabases {
-		head[protocol.HeadDatabases] = databases
+	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed))}
+	if databases := strings.Join(c.resources.DatabaseIDs(ids), ","); l.qiao() && strings.Trim(databases, ",") != "" && len(databases) < maxDatabases {
+		hello.Databases = databases
 	}
 	answer, err := l.conn.Call(ctx, &protocol.RegisterRM{
 		Identity: c.identity(), ResourceIDs: strings.Join(ids, ","),
-	}, head)
+	}, hello.Head())
 	if err != nil {
 		return err
 	}
@@ -309,10 +309,6 @@ func (c *Client) identity() protocol.Identity {
 	return protocol.Identity{
 		Version: protocol.SeataVersion, ApplicationID: c.cfg.ApplicationID, Group: c.cfg.Group,
 	}
-}
-
-func extensionHead() map[string]string {
-	return map[string]string{protocol.HeadLevel: protocol.Level}
 }
 
 func unexpectedResponse(m protocol.Message, to string) error {

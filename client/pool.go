@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/qiao-tx/qiao/internal/certs"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -29,16 +30,17 @@ type link struct {
 	// address is as the Resolver gave it, resolved is the peer's host:port as a
 	// number. XIDs have one or the other.
 	address, resolved string
-	// qiao: the node is Qiao's, and understands its extensions in the head map.
-	qiao bool
-	// reserves: the node supports reservations. reserveFirst: see protocol.ReserveFirst.
-	reserves, reserveFirst bool
+	// can is what the node supports.
+	can ext.Capabilities
 	// resources is the generation of resources that the node has confirmed. Guarded by the pool's mutex.
 	resources int
 	// leaving: the node begins no transactions any more. Guarded by the pool's mutex.
 	leaving  bool
 	throttle throttle
 }
+
+// qiao reports whether the node is Qiao's.
+func (l *link) qiao() bool { return l.can.Has(ext.Extended) }
 
 func (l *link) alive() bool {
 	select {
@@ -54,7 +56,7 @@ func (l *link) alive() bool {
 func (l *link) unresponsive() bool {
 	select {
 	case <-l.conn.Silent():
-		return l.qiao
+		return l.qiao()
 	default:
 		return false
 	}
@@ -151,7 +153,7 @@ func (p *pool) add(l *link) bool {
 func (p *pool) isQiao(conn *rpc.Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.qiao })
+	return slices.ContainsFunc(p.links, func(l *link) bool { return l.conn == conn && l.qiao() })
 }
 
 // remove takes l out of use; err says why its address is not connected.
@@ -334,7 +336,7 @@ func (p *pool) rank(l *link, c criteria) int {
 // hasAlternative reports whether a request can fail over from l to another node. changed is closed when to check
 // again.
 func (p *pool) hasAlternative(l *link) (ok bool, changed <-chan struct{}) {
-	other, changed, _ := p.tryPick(criteria{fits: func(o *link) bool { return o != l && o.qiao && !o.leaving && !o.unresponsive() }})
+	other, changed, _ := p.tryPick(criteria{fits: func(o *link) bool { return o != l && o.qiao() && !o.leaving && !o.unresponsive() }})
 	return other != nil, changed
 }
 

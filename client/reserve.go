@@ -5,10 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -19,8 +19,8 @@ const maxReservationWait = 25 * time.Second
 // Reservations reports whether a connected node supports reservations, and whether its registrations bypass them.
 // Package datasource asks before it spends a query on finding keys.
 func (b branches) Reservations() (supported, bypassed bool) {
-	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.reserves }})
-	return l != nil, l != nil && l.reserveFirst
+	l, _, _ := b.c.pool.tryPick(criteria{fits: func(l *link) bool { return l.can.Has(ext.CanReserve) }})
+	return l != nil, l != nil && l.can.Has(ext.ReserveFirst)
 }
 
 // ReserveLocks implements rm.LockReserver.
@@ -33,10 +33,11 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	if r.HoldsLocks {
 		message.ApplicationData = holdsLocks
 	}
-	question := request{message: message, xid: r.XID, holder: r.Holder, shared: r.Shared}
+	question := request{message: message, xid: r.XID, needs: ext.CanReserve}
 	for left := max(r.Wait, 0); ; {
 		question.keptFor = min(left, maxReservationWait)
-		question.wait = strconv.FormatInt(question.keptFor.Milliseconds(), 10)
+		question.wait = ext.MillisOf(question.keptFor)
+		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared}.Head()
 		asked := time.Now()
 		answer, err := b.call(ctx, op, question)
 		if err != nil {
@@ -47,7 +48,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 			return err
 		}
 		// An older leader behind this node has waited as for a lock query, and names no row.
-		result.Message = cmp.Or(answer.Head[protocol.HeadConflict], rowsText(r.ResourceID, r.LockKey))
+		result.Message = cmp.Or(ext.ParseConflict(answer.Head).Message, rowsText(r.ResourceID, r.LockKey))
 		conflict := lockConflict(answer.Response, result.TxResult)
 		if left -= question.keptFor; left == 0 || conflict.FailFast || time.Since(asked) < question.keptFor-time.Second {
 			return conflict
@@ -58,9 +59,9 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 // ReleaseLocks implements rm.LockReserver. Without a connection there is nothing left to release.
 func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID}
-	l, _, _ := b.c.pool.tryPick(request{message: message, xid: r.XID, holder: r.Holder}.choose(nil, retryAny))
-	if l != nil && l.reserves {
-		head := map[string]string{protocol.HeadRelease: protocol.ReleaseHolder, protocol.HeadReserve: r.Holder}
+	l, _, _ := b.c.pool.tryPick(request{message: message, xid: r.XID, needs: ext.CanReserve}.choose(nil, retryAny))
+	if l != nil && l.can.Has(ext.CanReserve) {
+		head := ext.Release{Scope: protocol.ReleaseHolder, Holder: r.Holder}.Head()
 		l.conn.Ask(message, head, b.c.timeouts.Load().rm, func(rpc.Response, error) {})
 	}
 }
@@ -68,10 +69,10 @@ func (b branches) ReleaseLocks(_ context.Context, r rm.Reservation) {
 // nameLock rewords the error of a request that was waiting for rows at a responsive node when ctx ended.
 func (b branches) nameLock(ctx context.Context, r request, err error) error {
 	var unavailable *rm.Unavailable
-	if ctx.Err() == nil || r.wait == "" || r.wait == "0" || !errors.As(err, &unavailable) || unavailable.SafeToRetry {
+	if ctx.Err() == nil || r.wait.N == 0 || !errors.As(err, &unavailable) || unavailable.SafeToRetry {
 		return err
 	}
-	if l, _, _ := b.c.pool.tryPick(r.choose(nil, retryAny)); l == nil || !l.qiao || l.unresponsive() {
+	if l, _, _ := b.c.pool.tryPick(r.choose(nil, retryAny)); l == nil || !l.qiao() || l.unresponsive() {
 		return err
 	}
 	waitEnded := func(resource, lockKey string) error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -65,7 +66,7 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 	is := func(cause error) bool { return errors.Is(err, cause) }
 	transient := []error{rpc.ErrClosed, rpc.ErrOverloaded, rpc.ErrTimeout, context.Canceled, context.DeadlineExceeded}
 	result, ok := protocol.ResultOf(answer.Message)
-	why, store := result.Exception, answer.Head[protocol.HeadStore]
+	why, failure := result.Exception, ext.ParseFailure(answer.Head)
 	switch {
 	case err != nil && !slices.ContainsFunc(transient, is):
 		return unsendable
@@ -73,17 +74,17 @@ func outcomeOf(answer rpc.Response, err error) outcome {
 		return unsent
 	case err != nil:
 		return unanswered
-	case answer.Head[protocol.HeadLeaving] != "":
+	case failure.Leaving:
 		return leaving
 	case !ok, result.Code == protocol.ResultSuccess:
 		return answered
-	case answer.Head[protocol.HeadBusy] != "":
+	case failure.Busy.Valid:
 		return notHere
 	case why == protocol.ExceptionNotRaftLeader, why == protocol.ExceptionFailedLockGlobalTransaction:
 		return notHere
-	case store == protocol.Unwritten:
+	case failure.Store == protocol.Unwritten:
 		return unwritten
-	case store != "":
+	case failure.Store != "":
 		return unconfirmed
 	case why == protocol.ExceptionGlobalTransactionNotExist, why == protocol.ExceptionTransactionTimeout:
 		return answered

@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -36,7 +37,7 @@ func (s Sagas) Begin(ctx context.Context, name string, timeout time.Duration) (s
 func (s Sagas) Report(ctx context.Context, x string, status protocol.GlobalStatus) (protocol.GlobalStatus, error) {
 	answer, err := s.transactions.call(ctx, "report", request{
 		message: &protocol.GlobalReport{Global: protocol.Global{XID: x}, Status: status}, xid: x,
-		cause: txlabel.Cause.From(ctx),
+		head: ext.Rollback{Cause: txlabel.Cause.From(ctx)}.Head(),
 	})
 	if err != nil {
 		return protocol.StatusUnKnown, err

@@ -2,10 +2,12 @@ package client
 
 import (
 	"context"
+	"errors"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // sharingTTL is how long the answer to SharesLocks is cached. It changes when a cluster's last node is upgraded.
@@ -18,19 +20,21 @@ type sharing struct {
 	refreshing atomic.Bool
 }
 
-// SharesLocks implements rm.LockSharer. A coordinator without this extension sees a lock query for no rows.
+// SharesLocks implements rm.LockSharer.
 func (b branches) SharesLocks(ctx context.Context) bool {
 	last := b.c.sharing.Load()
 	if last != nil && (time.Since(last.at) < sharingTTL || last.refreshing.Swap(true)) {
 		return last.shares
 	}
-	answer, err := b.call(ctx, "ask for shared locks", request{
-		message: &protocol.GlobalLockQuery{Type: protocol.TypeAT}, sharing: true,
+	answer, _, err := b.queryConfirmed(ctx, "ask for shared locks", request{
+		message: &protocol.GlobalLockQuery{Type: protocol.TypeAT}, needs: ext.CanShare, head: ext.AskSharing{}.Head(),
 	})
-	shares := answer.Head[protocol.HeadSharing] != ""
-	if err != nil && last != nil {
+	shares := err == nil
+	switch {
+	case shares, errors.Is(err, errors.ErrUnsupported):
+	case last != nil:
 		shares = last.shares
-	} else if answer.Message == nil {
+	case answer.Message == nil:
 		return false
 	}
 	b.c.sharing.Store(&sharing{shares: shares, at: time.Now()})

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -47,7 +47,7 @@ func (c *throttle) record(answer rpc.Response, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.decay(now)
-	if answer.Head[protocol.HeadBusy] != "" {
+	if ext.ParseFailure(answer.Head).Busy.Valid {
 		c.refused++
 		c.refusal, c.refusedAt = answer, now
 	} else {

@@ -5,11 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -24,8 +24,8 @@ const unnamed = "default"
 // Begin is safe to retry: an orphaned transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	answer, err := t.call(ctx, "begin", request{
-		message:     &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
-		businessKey: txlabel.Key.From(ctx),
+		message: &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
+		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx)}.Head(),
 	})
 	if err != nil {
 		return "", err
@@ -51,13 +51,14 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
-	status = trueStatus(answer.Head, result.Status)
-	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao(answer.Head) {
+	outcome, fromQiao := trueOutcome(answer.Head, result.Status)
+	status = outcome.Status
+	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao {
 		if status, err = t.afterTimeout(ctx, x); err != nil {
 			return status, err
 		}
 	}
-	if status == protocol.StatusFinished && (answer.inDoubt || answer.Head[protocol.HeadNever] == "") {
+	if status == protocol.StatusFinished && (answer.inDoubt || !outcome.NeverCommitted) {
 		return status, fmt.Errorf("commit: %w: it may have been committed, and forgotten since", tm.ErrNotFound)
 	}
 	return status, nil
@@ -91,7 +92,7 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 	most := max(t.c.timeouts.Load().tm/attemptsPerTimeout, minAttemptTimeout)
 	answer, status, err := t.decide(ctx, "rollback", request{
 		message: &protocol.GlobalRollback{Global: protocol.Global{XID: x}}, xid: x,
-		late: tm.TookTooLong(ctx), cause: txlabel.Cause.From(ctx),
+		head: ext.Rollback{Late: tm.TookTooLong(ctx), Cause: txlabel.Cause.From(ctx)}.Head(),
 	}, most)
 	if err != nil || status != protocol.StatusUnKnown {
 		return status, nil, err
@@ -100,10 +101,11 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 	if err != nil {
 		return protocol.StatusUnKnown, nil, err
 	}
-	if met := answer.Head[protocol.HeadConflict]; met != "" {
+	outcome, _ := trueOutcome(answer.Head, result.Status)
+	if met := outcome.Conflict.Message; met != "" {
 		conflict = lockConflict(answer.Response, protocol.Failure(protocol.ExceptionLockKeyConflict, met))
 	}
-	return trueStatus(answer.Head, result.Status), conflict, nil
+	return outcome.Status, conflict, nil
 }
 
 // decide requests a commit or a rollback, and retries until the coordinator has received it. The response waits for
@@ -163,16 +165,12 @@ func (t transactions) Status(ctx context.Context, x string) (protocol.GlobalStat
 	return result.Status, nil
 }
 
-// fromQiao reports whether Qiao's coordinator sent the response to a decision.
-func fromQiao(head map[string]string) bool { return head[protocol.HeadStatus] != "" }
-
-// trueStatus is the status in the head map, where our own coordinator tells it;
-// the message has one that makes a Java client do the right thing.
-func trueStatus(head map[string]string, status protocol.GlobalStatus) protocol.GlobalStatus {
-	if n, err := strconv.ParseInt(head[protocol.HeadStatus], 10, 8); err == nil {
-		return protocol.GlobalStatus(n)
+// trueOutcome prefers the status in the head map, where Qiao's coordinator tells it, to that of the message.
+func trueOutcome(head ext.Head, status protocol.GlobalStatus) (o ext.Outcome, fromQiao bool) {
+	if o, fromQiao = ext.ParseOutcome(head); o.Status == protocol.StatusUnKnown {
+		o.Status = status
 	}
-	return status
+	return o, fromQiao
 }
 
 func (t transactions) call(ctx context.Context, op string, r request) (reply, error) {

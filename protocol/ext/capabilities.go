@@ -114,7 +114,7 @@ type Welcome struct {
 
 // Head encodes e.
 func (e Welcome) Head() Head {
-	reserve := flag(e.Capabilities.Has(CanReserve))
+	reserve := flagText(e.Capabilities.Has(CanReserve))
 	if e.Capabilities.Has(CanReserve | ReserveFirst) {
 		reserve = protocol.ReserveFirst
 	}

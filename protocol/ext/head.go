@@ -37,7 +37,7 @@ func has(h Head, key string) bool {
 	return ok
 }
 
-func flag(set bool) string {
+func flagText(set bool) string {
 	if set {
 		return "1"
 	}

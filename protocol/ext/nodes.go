@@ -25,7 +25,7 @@ type Link struct {
 // Head encodes e.
 func (e Link) Head() Head {
 	return put(e.Capabilities.head(), protocol.HeadNode, e.Node, protocol.HeadMeant, e.Meant, protocol.HeadMember, e.Member,
-		protocol.HeadHTTP, flag(e.Capabilities.Has(CanHTTP)))
+		protocol.HeadHTTP, flagText(e.Capabilities.Has(CanHTTP)))
 }
 
 // ParseLink decodes h, and reports whether it is from a node.
@@ -114,7 +114,7 @@ func (e Forwarded) Head(request Head) Head {
 	delete(h, protocol.HeadLevel)
 	delete(h, protocol.HeadOwnOnly)
 	h[protocol.HeadClient], h[protocol.HeadGroup] = e.ClientID, e.Group
-	return put(h, protocol.HeadLevel, flag(e.Extended), protocol.HeadOwnOnly, flag(e.OwnOnly))
+	return put(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
 }
 
 // ParseForwarded decodes h.

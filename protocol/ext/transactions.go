@@ -29,7 +29,7 @@ type Rollback struct {
 
 // Head encodes e.
 func (e Rollback) Head() Head {
-	return put(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flag(e.Late))
+	return put(nil, protocol.HeadCause, e.Cause, protocol.HeadLate, flagText(e.Late))
 }
 
 // ParseRollback decodes h.
@@ -50,13 +50,13 @@ type Outcome struct {
 
 // Head encodes e.
 func (e Outcome) Head() Head {
-	return put(e.Conflict.Head(), protocol.HeadStatus, number(int64(e.Status), true), protocol.HeadNever, flag(e.NeverCommitted))
+	return put(e.Conflict.Head(), protocol.HeadStatus, number(int64(e.Status), true), protocol.HeadNever, flagText(e.NeverCommitted))
 }
 
-// ParseOutcome decodes h, and reports whether it has a status.
+// ParseOutcome decodes h, and reports whether it has a status. An invalid one is UnKnown.
 func ParseOutcome(h Head) (Outcome, bool) {
-	status, ok := parseNumber(h[protocol.HeadStatus], 8)
-	return Outcome{protocol.GlobalStatus(status), h[protocol.HeadNever] != "", ParseConflict(h)}, ok
+	status, _ := parseNumber(h[protocol.HeadStatus], 8)
+	return Outcome{protocol.GlobalStatus(status), h[protocol.HeadNever] != "", ParseConflict(h)}, h[protocol.HeadStatus] != ""
 }
 
 // Register is on BranchRegister. If the rows are locked, the answer is Seata's failure, with a Conflict.
