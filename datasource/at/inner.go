@@ -6,11 +6,11 @@ import (
 	"database/sql/driver"
 	"errors"
 	"reflect"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -120,12 +120,18 @@ type bufferedRows struct{ *wrap.KeptRows }
 
 func (r bufferedRows) Append(more exec.Rows) { r.KeptRows.Append(more.(bufferedRows).KeptRows) }
 
+// isSingleChange reports whether Exec may keep a text prepared. A query whose rows nobody reads would stay open.
+func (c *innerConn) isSingleChange(query string) bool {
+	d := c.res.source.Dialect.ID()
+	verb := sqlparse.Verb(d, query)
+	return verb != "SELECT" && verb != "WITH" && exec.IsPlain(d, query)
+}
+
 func (c *innerConn) exec(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if c.running != nil && c.running.text() == query {
 		return c.running.exec(ctx, args)
 	}
-	// A prepared SELECT whose rows nobody reads would stay open.
-	if !c.prefersPrepared || !exec.IsPlain(query) || strings.EqualFold(exec.Verb(query), "SELECT") {
+	if !c.prefersPrepared || !c.isSingleChange(query) {
 		if result, err := wrap.ExecText(ctx, c.conn, query, c.withMode(args)); !errors.Is(err, driver.ErrSkip) {
 			return result, err
 		}

@@ -135,3 +135,24 @@ func TestKeptStatementsDoNotConvertArguments(t *testing.T) {
 		}
 	})
 }
+
+// Tracing libraries put a comment before each statement.
+func TestACommentKeepsTheStatementCache(t *testing.T) {
+	e := onMariaDB(t, settings{}, stock)
+	e.db.SetMaxOpenConns(1)
+	prepares := func() (n int) {
+		ctx, x := e.global()
+		e.exec(ctx, "/* app=shop */ UPDATE stock SET n = n + ? WHERE id = ?", 1, 1)
+		e.exec(ctx, "WITH one AS (SELECT 1) SELECT * FROM one")
+		e.tc.commit(x)
+		require.NoError(t, e.db.QueryRow(
+			"SELECT variable_value FROM information_schema.session_status WHERE variable_name = 'COM_STMT_PREPARE'").Scan(&n))
+		return n
+	}
+	const runs = 20
+	first, last := prepares(), 0
+	for range runs {
+		last = prepares()
+	}
+	require.Less(t, last-first, runs) // another test's DDL may cause a few
+}

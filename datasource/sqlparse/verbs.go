@@ -6,6 +6,27 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// Verb returns the first word of a text in upper case, behind comments, semicolons and opening parentheses. It is empty
+// if something else comes first, such as a comment that MySQL may execute. The rest of the text is not scanned.
+func Verb(d schema.Dialect, sql string) string {
+	for {
+		sql = strings.TrimLeft(sql, " \t\r\n\f\v(;")
+		end := 0
+		for end < len(sql) && isWordByte(sql[end]) {
+			end++
+		}
+		rules, err := dialectOf(d, 0)
+		if end > 0 || sql == "" || err != nil {
+			return strings.ToUpper(sql[:end])
+		}
+		s := scanner{source: source{dialect: rules, sql: sql}}
+		if s.next() != nil || len(s.tokens) > 0 { // a comment leaves no token
+			return ""
+		}
+		sql = sql[s.at:]
+	}
+}
+
 // verbWords is how many words of a statement Verbs gives: "ROLLBACK WORK TO".
 const verbWords = 3
 

@@ -32,3 +32,20 @@ func TestVerbs(t *testing.T) {
 	_, err := Verbs(schema.PostgreSQL, "SELECT 'a")
 	require.ErrorIs(t, err, ErrSyntax)
 }
+
+func TestVerb(t *testing.T) {
+	for _, test := range []struct {
+		dialect   schema.Dialect
+		sql, verb string
+	}{
+		{schema.MySQL, "/* app */ # note\n update`t` SET n = 1", "UPDATE"},
+		{schema.MySQL, "/*! SET @a = */ (SELECT 1)", ""},
+		{schema.MySQL, "--1\nSELECT 1", ""},
+		{schema.PostgreSQL, "/* /* */ SELECT */ COMMIT", "COMMIT"},
+		{schema.PostgreSQL, "--name: Get\r;((select*from t))", "SELECT"},
+		{schema.SQLite, "/* unended", ""},
+		{schema.SQLite, "", ""},
+	} {
+		assert.Equal(t, test.verb, Verb(test.dialect, test.sql), test.sql)
+	}
+}

@@ -8,30 +8,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// firstWord is the first word of a text in upper case, after blanks and
-// comments; "" where none is found.
-func firstWord(query string) string {
-	for {
-		query = strings.TrimLeft(query, " \t\r\n\f\v(;")
-		switch {
-		case strings.HasPrefix(query, "/*"):
-			_, rest, found := strings.Cut(query[2:], "*/")
-			if !found {
-				return ""
-			}
-			query = rest
-		case strings.HasPrefix(query, "--"), strings.HasPrefix(query, "#"):
-			_, query, _ = strings.Cut(query, "\n")
-		default:
-			end := 0
-			for end < len(query) && isLetter(query[end]) {
-				end++
-			}
-			return strings.ToUpper(query[:end])
-		}
-	}
-}
-
 func isLetter(c byte) bool { return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c == '_' }
 
 var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VALUES": true,
@@ -40,7 +16,7 @@ var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VA
 // reads reports whether a query's text shows no locking. It runs in a read-only transaction, where the database
 // refuses what writes all the same.
 func reads(d schema.Dialect, query string) bool {
-	if !readVerbs[firstWord(query)] {
+	if !readVerbs[sqlparse.Verb(d, query)] {
 		return false
 	}
 	if strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") { // it may be several statements
@@ -50,7 +26,7 @@ func reads(d schema.Dialect, query string) bool {
 		}
 		for _, mode := range modes {
 			verbs, err := sqlparse.VerbsIn(d, mode, query)
-			if err != nil || slices.ContainsFunc(verbs, func(verb string) bool { return !readVerbs[firstWord(verb)] }) {
+			if err != nil || slices.ContainsFunc(verbs, func(verb string) bool { return !readVerbs[sqlparse.Verb(d, verb)] }) {
 				return false
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -186,7 +187,7 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 // enter returns the global transaction that a statement belongs to. The first statement of a local transaction that
 // began outside of one makes it join.
 func (c *conn) enter(ctx context.Context, st *statement) (string, error) {
-	if firstWord(st.query) == "USE" {
+	if sqlparse.Verb(c.res.cfg.Dialect, st.query) == "USE" {
 		c.res.switchesDatabases.Store(true)
 	}
 	_ = c.res.watch.Admit(wrap.XID(ctx), false) // a holder may have come back only to read

@@ -56,7 +56,7 @@ func footprintOf(st *statement) footprint {
 // record remembers a statement that has succeeded.
 func (t *localTx) record(st *statement) {
 	switch {
-	case firstWord(st.query) == "ROLLBACK": // to a savepoint, which may release locks
+	case sqlparse.Verb(t.conn.res.cfg.Dialect, st.query) == "ROLLBACK": // to a savepoint, which may release locks
 		t.footprints = nil
 	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(t.conn.res.cfg.Dialect, st.query):
 		f := footprintOf(st)

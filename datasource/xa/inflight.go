@@ -31,7 +31,7 @@ func (t *localTx) track(st *statement) (err error) {
 
 // mayWrite reports whether a text may change rows. A query may if it calls a function that is not a common built-in one.
 func mayWrite(d schema.Dialect, query string) bool {
-	switch verb := firstWord(query); {
+	switch verb := sqlparse.Verb(d, query); {
 	case readVerbs[verb], verb == "SET", verb == "SAVEPOINT", verb == "RELEASE", verb == "ROLLBACK":
 		writes, calls := sqlparse.Body(d, query)
 		return writes || len(calls) > 0

@@ -337,7 +337,7 @@ func (d *mysqlDatabase) terminate(p sessionID) string { return fmt.Sprintf("KILL
 
 // checkInBranch: the server itself refuses everything else that would end the branch.
 func (d *mysqlDatabase) checkInBranch(query string) error {
-	if firstWord(query) == "XA" {
+	if sqlparse.Verb(schema.MySQL, query) == "XA" {
 		return &sqlparse.Unsupported{Reason: "an XA statement inside a global transaction", Remedy: "leave it to the data source"}
 	}
 	return nil

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
@@ -74,7 +76,8 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 	r := b.tx.conn.res
 	prepared := r.branches.preparedIn(xid)
 	for _, holder := range prepared {
-		if _, ok := b.proven.Load(holder); ok || slices.ContainsFunc(holder.tx.footprints, b.wanted.repeats) {
+		repeated := func(earlier footprint) bool { return b.wanted.repeats(r.cfg.Dialect, earlier) }
+		if _, ok := b.proven.Load(holder); ok || slices.ContainsFunc(holder.tx.footprints, repeated) {
 			return true
 		}
 	}
@@ -89,8 +92,8 @@ func (b *blockers) include(ctx context.Context, xid string) bool {
 }
 
 // repeats reports whether f is the same change as an earlier one, and so needs the rows that this has locked.
-func (f footprint) repeats(earlier footprint) bool {
-	verb := firstWord(f.query)
+func (f footprint) repeats(d schema.Dialect, earlier footprint) bool {
+	verb := sqlparse.Verb(d, f.query)
 	return (verb == "UPDATE" || verb == "DELETE") && f.query == earlier.query && reflect.DeepEqual(f.args, earlier.args) &&
 		!unrepeatable.MatchString(f.query)
 }

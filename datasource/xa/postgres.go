@@ -166,7 +166,7 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 		return &sqlparse.Unsupported{Reason: "LISTEN, UNLISTEN, NOTIFY or pg_notify inside a global transaction",
 			Remedy: "notify when it has committed, such as in a tm.Hook's AfterCommit"}
 	}
-	verbs := []string{firstWord(query)}
+	verbs := []string{sqlparse.Verb(schema.PostgreSQL, query)}
 	switch verbs[0] {
 	case "ROLLBACK", "PREPARE":
 		verbs[0] = ""
@@ -187,7 +187,7 @@ func (d *postgresDatabase) checkInBranch(query string) error {
 
 // checkReadOnly: the transaction could also be made one that writes.
 func (d *postgresDatabase) checkReadOnly(_ context.Context, _ querier, query string) error {
-	if setsTransaction(firstWord(query), query) {
+	if setsTransaction(sqlparse.Verb(schema.PostgreSQL, query), query) {
 		return readOnlyEscape("SET TRANSACTION")
 	}
 	return d.checkInBranch(query)

@@ -59,7 +59,7 @@ func (c *Conn) scopeOf(ctx context.Context, query string) (Scope, error) {
 		}
 	}
 	scope, err := c.scope(ctx)
-	if scope.LocksOnly && !IsPlain(query) && (c.tx == nil || c.caps.TransactionalDDL) && c.isDDL(query) {
+	if scope.LocksOnly && !IsPlain(c.dialect.ID(), query) && (c.tx == nil || c.caps.TransactionalDDL) && c.isDDL(query) {
 		return Scope{}, nil
 	}
 	return scope, err
@@ -71,6 +71,6 @@ var ddlVerbs = []string{"CREATE", "ALTER", "DROP", "RENAME", "COMMENT", "GRANT",
 func (c *Conn) isDDL(query string) bool {
 	verbs, err := sqlparse.Verbs(c.dialect.ID(), query)
 	return err == nil && len(verbs) > 0 && !slices.ContainsFunc(verbs, func(verb string) bool {
-		return !slices.Contains(ddlVerbs, Verb(verb))
+		return !slices.Contains(ddlVerbs, sqlparse.Verb(c.dialect.ID(), verb))
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -61,7 +62,7 @@ var (
 func (c *Conn) watch(query string) {
 	s := &c.state
 	s.quoteModeKnown = s.quoteModeKnown && !s.unsettled
-	if s.unsettled = !IsPlain(query) || strings.Contains(query, "search_path"); !s.unsettled { // a SELECT may call set_config
+	if s.unsettled = !IsPlain(c.dialect.ID(), query) || strings.Contains(query, "search_path"); !s.unsettled { // a SELECT may call set_config
 		return
 	}
 	c.session.driver.ForgetPrepared()
@@ -80,27 +81,12 @@ func (s *sessionState) assumeAnything() {
 }
 
 // IsPlain reports whether a text is a single statement that changes no setting.
-func IsPlain(query string) bool {
-	verb := Verb(query)
-	for _, plain := range []string{"SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE"} {
-		if strings.EqualFold(verb, plain) {
-			return pipeline.IsSingle(query)
-		}
+func IsPlain(d schema.Dialect, query string) bool {
+	switch sqlparse.Verb(d, query) {
+	case "SELECT", "INSERT", "UPDATE", "DELETE", "REPLACE", "WITH":
+		return pipeline.IsSingle(query)
 	}
 	return false
-}
-
-// Verb returns the first word of a text. It skips line comments, with which generated queries begin.
-func Verb(query string) string {
-	const blank = " \t\r\n"
-	query = strings.TrimLeft(query, blank)
-	for strings.HasPrefix(query, "-- ") && strings.Contains(query, "\n") {
-		query = strings.TrimLeft(query[strings.IndexAny(query, "\r\n"):], blank)
-	}
-	if i := strings.IndexAny(query, blank); i >= 0 {
-		return query[:i]
-	}
-	return query
 }
 
 // readQuoteMode asks the session how it reads quotes, if that makes a difference to a text.

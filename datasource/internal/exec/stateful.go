@@ -25,12 +25,13 @@ func (c *Conn) LeavesState(query string) bool {
 	if hinted && statefulPart.MatchString(localSetting.ReplaceAllString(lower, "")) {
 		return true
 	}
-	if IsPlain(query) {
+	if IsPlain(c.dialect.ID(), query) {
 		return false
 	}
 	verbs, err := sqlparse.Verbs(c.dialect.ID(), query)
 	return err != nil || slices.ContainsFunc(verbs, func(words string) bool {
 		local := c.caps.TransactionalSettings && strings.HasPrefix(words, "SET LOCAL")
-		return !local && !slices.Contains(statelessVerbs, Verb(words)) && !slices.Contains(ddlVerbs, Verb(words))
+		verb := sqlparse.Verb(c.dialect.ID(), words)
+		return !local && !slices.Contains(statelessVerbs, verb) && !slices.Contains(ddlVerbs, verb)
 	})
 }

@@ -3,10 +3,11 @@ package pipeline
 import (
 	"context"
 	"database/sql/driver"
-	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -82,8 +83,7 @@ func (c singleConn) ExecContext(ctx context.Context, query string, args []driver
 
 // isCall reports whether a text calls a procedure, which may have several results.
 func isCall(query string) bool {
-	words := strings.Fields(query)
-	return len(words) > 0 && strings.EqualFold(words[0], "CALL")
+	return sqlparse.Verb(schema.MySQL, query) == "CALL"
 }
 
 // firstResult is the result of a single statement: the server also answers for a comment behind its semicolon.
