@@ -24,6 +24,10 @@ func TestStatementsWhoseRowsNoQueryFinds(t *testing.T) {
 		{"WITH made AS (INSERT INTO product (code) VALUES ('new') RETURNING id, code) INSERT INTO price (code, n) SELECT code, id FROM made", nil, "PostgreSQL"},
 		{"WITH made AS (INSERT INTO product (code) VALUES ('new') RETURNING id), old AS (UPDATE price SET n = n + 1 WHERE n > 100) DELETE FROM product WHERE id = 1", nil, "PostgreSQL"},
 		{"WITH next AS (SELECT id FROM product WHERE n > 1 ORDER BY n LIMIT 1 FOR UPDATE SKIP LOCKED) UPDATE product SET n = 0 FROM next WHERE product.id = next.id RETURNING product.id, code", nil, "PostgreSQL"},
+		{"WITH a AS (WITH v AS (SELECT 2 AS id) UPDATE product SET n = 9 FROM v WHERE product.id = v.id) UPDATE product SET n = 0 WHERE id = 1", nil, "PostgreSQL"},
+		{"WITH a AS (WITH v AS (SELECT CAST(? AS INT) AS id) DELETE FROM product USING v WHERE product.id = v.id RETURNING n) UPDATE product SET n = (SELECT n FROM a) WHERE id = ?", []any{2, 1}, "PostgreSQL"},
+		{"WITH a AS (WITH v AS (SELECT 'new' AS code) INSERT INTO product (code) SELECT code FROM v RETURNING code) SELECT * FROM a", nil, "PostgreSQL"},
+		{"WITH RECURSIVE r (i) AS (SELECT 1 UNION ALL SELECT i FROM r) CYCLE i SET c USING p UPDATE product SET n = 7 FROM (SELECT 1) lock WHERE id IN (SELECT i FROM r)", nil, "PostgreSQL"},
 		{"UPDATE product SET n = 0 WHERE id > random() RETURNING *", nil, "PostgreSQL"},
 		{"WITH changed AS (UPDATE product SET n = n + 1 WHERE n > 1 RETURNING id, n) SELECT n, id FROM changed ORDER BY id DESC", nil, "PostgreSQL"},
 	})

@@ -1,6 +1,8 @@
 package sqlparse
 
 import (
+	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -63,11 +65,43 @@ func Body(d schema.Dialect, body string) (writes bool, calls []Call) {
 		return true, nil
 	}
 	for i := range s.tokens {
-		for _, word := range writeWords {
-			call := s.punct(i+1, '(') || s.punct(i-1, '.')          // REPLACE() is a function of texts
-			locks := s.word(i-1, "FOR") || s.word(i-2, "NO", "KEY") // FOR NO KEY UPDATE
-			writes = writes || s.word(i, word) && !call && !locks
-		}
+		writes = writes || s.writesAt(i)
 	}
 	return writes, s.calls()
+}
+
+var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
+
+// writesAt reports whether token i of a function's body may begin a statement that changes rows.
+func (s *source) writesAt(i int) bool {
+	switch {
+	case s.punct(i-1, '.'), s.word(i-1, "FOR"), s.word(i-2, "NO", "KEY"): // a name, or FOR NO KEY UPDATE
+		return false
+	case s.Dialect == schema.PostgreSQL && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
+		return s.quotesWrite(i)
+	case s.Dialect == schema.PostgreSQL && s.word(i, "COPY"):
+		begins := i == 0 || s.punct(i-1, ';') || s.word(i-1, "BEGIN") || s.word(i-1, "THEN") || s.word(i-1, "ELSE") || s.word(i-1, "LOOP")
+		w := walker{source: s, at: i + 2}
+		_ = w.acceptPunct('.') && w.accept("")
+		w.parenthesized()
+		return begins && !s.word(i+1, "END") && w.accept("FROM")
+	case s.punct(i+1, '('): // REPLACE() is a function of texts, but MySQL updates joins in parentheses
+		return s.Dialect == schema.MySQL && s.word(i, "UPDATE")
+	}
+	return slices.ContainsFunc(writeWords, func(word string) bool { return s.word(i, word) })
+}
+
+// quotesWrite reports whether the code that DO or EXECUTE (…) at token i runs may change rows, judging by all strings of
+// the body. A statement that is in none of them may be anything.
+func (s *source) quotesWrite(i int) bool {
+	known := s.word(i, "DO")
+	for j, t := range s.tokens {
+		if t.kind == tokenString {
+			if anyWriteWord.MatchString(s.text(j)) {
+				return true
+			}
+			known = known || selectWord.MatchString(s.text(j))
+		}
+	}
+	return !known
 }

@@ -395,5 +395,5 @@ func (w *walker) writesInside() bool {
 
 func (w *walker) writeVerb(i int) bool {
 	return w.word(i, "INSERT", "INTO") || w.word(i, "INSERT", "OR") || w.word(i, "REPLACE", "INTO") || w.word(i, "MERGE", "INTO") ||
-		w.word(i, "DELETE", "FROM") || w.word(i, "UPDATE") && !w.word(i-1, "FOR") && !w.word(i-1, "KEY") && !w.punct(i-1, '.')
+		w.word(i, "DELETE", "FROM") || w.word(i, "UPDATE") && !w.word(i-1, "FOR") && !w.word(i-2, "NO", "KEY") && !w.punct(i-1, '.')
 }

@@ -92,6 +92,14 @@ func temporaryTable(other rule) rule {
 		if w.word(at, "LOCAL") {
 			at++
 		}
+		for i, t := range w.tokens {
+			if t.depth == 0 && w.word(i, "AS") {
+				if w.word(i+1, "EXECUTE") { // the prepared statement may write
+					return other(w)
+				}
+				break
+			}
+		}
 		if (w.word(at, "TEMP", "TABLE") || w.word(at, "TEMPORARY", "TABLE")) && !w.writesInside() {
 			return local(w)
 		}

@@ -1,6 +1,7 @@
 package sqlparse
 
 import (
+	"regexp"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -45,7 +46,7 @@ var postgres = dialect{
 		"EXECUTE DEALLOCATE":           refusing("VERB as text", remedyPrepare),
 		"DECLARE":                      refusing("a cursor, whose rows are not checked for global locks", "read the rows with a SELECT"),
 		"COPY":                         refusing("COPY changes rows that are not in the images", "use INSERT, or "+RemedyOutside),
-		"MERGE":                        refusing("MERGE changes rows whose values are not known beforehand", RemedyPlain),
+		"MERGE":                        (*walker).merge,
 		"TRUNCATE":                     refusing("TRUNCATE changes rows that are not in the images", "use DELETE"),
 		"CALL DO":                      refusing("VERB runs code that may change rows that are not in the images", "run its statements one by one"),
 		"DISCARD":                      refusing("DISCARD changes the meaning of the session's statements", RemedyOutside),
@@ -83,6 +84,9 @@ func postgresComment(s *scanner) error {
 	return s.syntaxAt(s.at, "a comment does not end")
 }
 
+// continuedString leads to a string on a later line, which continues the one before and inherits its escapes.
+var continuedString = regexp.MustCompile(`^(?:[ \t\f\v]*(?:--[^\r\n]*)?[\r\n])+[ \t\f\v]*'`)
+
 // postgresString scans the string that a one-letter prefix begins, or a word.
 func postgresString(s *scanner) error {
 	start, letter := s.at, s.sql[s.at]|' '
@@ -92,7 +96,16 @@ func postgresString(s *scanner) error {
 		return Refuse("a U& literal, whose escape character may be any", "write the letters themselves, or use E'…'")
 	case letter != 'u' && strings.HasPrefix(rest, "'"):
 		s.at++
-		return s.quoted(tokenString, '\'', start, letter == 'e')
+		err := s.quoted(tokenString, '\'', start, letter == 'e')
+		for err == nil && letter == 'e' {
+			gap := continuedString.FindString(s.sql[s.at:])
+			if gap == "" {
+				break
+			}
+			s.at, s.tokens = s.at+len(gap)-1, s.tokens[:len(s.tokens)-1]
+			err = s.quoted(tokenString, '\'', start, true)
+		}
+		return err
 	}
 	return s.bareWord()
 }
@@ -151,8 +164,10 @@ func postgresRepeatable(w *walker, where span) (bool, error) {
 }
 
 func postgresExplain(w *walker) error {
+	w.at++
+	options := w.parenthesized()
 	for i := range w.tokens {
-		if w.word(i, "ANALYZE") || w.word(i, "ANALYSE") {
+		if name, _ := w.name(i); name == "analyze" && i < options.to || w.word(i, "ANALYZE") || w.word(i, "ANALYSE") {
 			return Refuse("EXPLAIN ANALYZE executes the statement", "leave ANALYZE out")
 		}
 	}

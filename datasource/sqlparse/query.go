@@ -5,49 +5,18 @@ import (
 	"strings"
 )
 
-// with takes the queries of a WITH clause, and the statement behind it.
-func (w *walker) with() error {
-	for i := range w.tokens {
-		if w.tokens[i].depth > 0 {
-			continue
-		}
-		if name, ok := w.name(i); ok && (w.punct(i-1, ',') || i == 1 || w.word(i-1, "RECURSIVE")) {
-			w.made = append(w.made, name)
-		}
-		if !w.punct(i-1, ')') {
-			continue
-		}
-		if w.queryNext(i) {
-			break
-		}
-		if read := w.statements[strings.ToUpper(w.text(i))]; read != nil && w.tokens[i].kind == tokenWord {
-			if w.writesInside() {
-				return Refuse("a WITH clause that writes", RemedyReadFirst)
-			}
-			w.at, w.verb = i, i
-			return read(w)
-		}
-	}
-	return w.query()
-}
-
 // query takes SELECT, VALUES, TABLE and WITH.
 func (w *walker) query() error {
 	w.st.Kind = Read
 	found, _ := w.sections(0)
 	lock := found[sectionLock]
-	first := 0
-	for w.punct(first, '(') {
-		first++
-	}
-	if w.word(first, "WITH") {
-		for i := range w.tokens {
-			if w.writeVerb(i) {
-				return Refuse("a WITH clause that writes", RemedyReadFirst)
-			}
-		}
+	if err := w.proveRead(0, 0); err != nil {
+		return err
 	}
 	for i, t := range w.tokens {
+		if t.depth > 0 && w.createsTableAt(i) {
+			return Refuse(ReasonInto+" creates a table", RemedyInto)
+		}
 		if t.depth > 0 && w.locksAt(i) {
 			return Refuse("FOR UPDATE in a subquery", RemedyOwnSelect)
 		}
@@ -64,6 +33,12 @@ func (w *walker) query() error {
 		return Refuse("FOR UPDATE of a query that is no plain SELECT", remedySelect)
 	}
 	return w.selectForUpdate(found)
+}
+
+// createsTableAt reports whether token i is the INTO of a query that creates a lasting table.
+func (w *walker) createsTableAt(i int) bool {
+	temporary := w.word(i+1, "TEMP") || w.word(i+1, "TEMPORARY") || w.word(i+2, "TEMP") || w.word(i+2, "TEMPORARY")
+	return w.word(i, "INTO") && !w.word(i-1, "AS") && !w.punct(i-1, '.') && !temporary
 }
 
 // locksAt reports whether a clause that locks rows for writing begins at token i.

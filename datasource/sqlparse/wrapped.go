@@ -1,9 +1,6 @@
 package sqlparse
 
-import (
-	"errors"
-	"strings"
-)
+import "errors"
 
 // Wrapped is a statement of PostgreSQL that changes rows which no query finds beforehand. It is
 // run as queries of a WITH clause, around which another query reads each row as it was before the
@@ -45,19 +42,22 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	if !w.word(0, "WITH") && !w.word(0, "INSERT") && !w.word(0, "UPDATE") && !w.word(0, "MERGE") {
 		return nil, nil
 	}
-	all := &Wrapped{}
-	if w.accept("WITH") {
-		all.Recursive = w.accept("RECURSIVE")
-		for more := true; more; more = w.acceptPunct(',') {
-			q, err := w.withQuery()
-			if q == nil || err != nil {
-				return nil, err
-			}
-			all.Queries = append(all.Queries, *q)
-		}
+	ctes, recursive, err := w.withClause()
+	if err != nil {
+		return nil, err
 	}
-	if w.at >= len(w.tokens) {
-		return nil, nil
+	all := &Wrapped{Recursive: recursive}
+	for _, c := range ctes {
+		q, err := w.queryOf(c.body.from, c.body.to)
+		if err != nil {
+			return nil, err
+		}
+		if q.Changes == nil {
+			q.Text = w.textOf(c.whole.from, c.whole.to)
+		} else {
+			q.Name = w.textOf(c.name.from, c.name.to)
+		}
+		all.Queries = append(all.Queries, q)
 	}
 	main, err := w.queryOf(w.at, len(w.tokens))
 	if err != nil {
@@ -76,63 +76,21 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	return st, nil
 }
 
-// withQuery takes a query of a WITH clause. It returns nil for one with further clauses.
-func (w *walker) withQuery() (*Query, error) {
-	begin := w.at
-	if _, ok := w.name(w.at); !ok {
-		return nil, w.unexpected("a name")
-	}
-	for w.at++; w.at < len(w.tokens) && !w.word(w.at, "AS"); w.at++ {
-	}
-	name := w.at
-	w.at++
-	_ = w.accept("MATERIALIZED") || w.accept("NOT", "MATERIALIZED")
-	if !w.punct(w.at, '(') {
-		return nil, w.unexpected(`"("`)
-	}
-	first := w.at + 1
-	for w.at = first; w.at < len(w.tokens) && w.tokens[w.at].depth > 0; w.at++ {
-	}
-	q, err := w.queryOf(first, w.at)
-	w.at++ // the closing parenthesis
-	if w.word(w.at, "SEARCH") || w.word(w.at, "CYCLE") || err != nil {
-		return nil, err
-	}
-	if q.Changes == nil {
-		q.Text = w.textOf(begin, w.at)
-	} else {
-		q.Name = w.textOf(begin, name)
-	}
-	return &q, nil
-}
-
 // queryOf reads the query of some tokens.
 func (w *walker) queryOf(from, to int) (q Query, err error) {
-	if from >= to {
-		return q, w.unexpected("a query")
-	}
 	text := w.textOf(from, to)
-	var read rule
-	switch strings.ToUpper(w.text(from)) {
-	case "INSERT", "UPDATE", "DELETE":
-		read = w.statements[strings.ToUpper(w.text(from))]
-	case "MERGE":
-		read, q.Merges = (*walker).merge, true
-	case "SELECT", "VALUES", "TABLE", "WITH", "(":
-		q.Text = text
-		return q, w.readsOnly(from, to)
-	default:
-		return q, Refuse("this kind of statement behind a WITH clause", RemedyOutside)
+	if w.proveRead(from, 0) == nil {
+		return Query{Text: text}, w.readsOnly(from, to)
 	}
 	src, err := scan(w.dialect, text)
 	if err != nil {
 		return q, err
 	}
 	one := &walker{source: src, st: &Statement{}}
-	if err := read(one); err != nil {
+	if err := one.with(); err != nil {
 		return q, err
 	}
-	if q.Changes = one.merged; q.Changes == nil {
+	if q.Changes, q.Merges = one.merged, one.merged != nil; q.Changes == nil {
 		q.Changes = []*Statement{one.st}
 	}
 	if q.Results, err = one.results(); err != nil && from > 0 && w.tokens[from].depth > 0 {
@@ -199,6 +157,9 @@ func (w *walker) insertWrapped(found [sectionCount]span) error {
 
 // merge takes a MERGE.
 func (w *walker) merge() error {
+	if !w.wrapped {
+		return Refuse("MERGE changes rows whose values are not known beforehand", RemedyPlain)
+	}
 	w.at++
 	w.st.Kind = Update // an alias needs no AS
 	if !w.accept("INTO") {

@@ -17,6 +17,9 @@ func Writes(d schema.Dialect, sql string) bool {
 	if err != nil {
 		return anyWriteWord.MatchString(sql)
 	}
+	if Verb(d, sql) == "WITH" {
+		verbs = append(verbs, "WITH") // Verbs leaves it out if it is in parentheses
+	}
 	for _, verb := range verbs {
 		word, rest, _ := strings.Cut(verb, " ")
 		runsAnother := word == "DO" || word == "ANALYZE" || strings.HasPrefix(verb, "SET STATEMENT ") ||

@@ -1,0 +1,127 @@
+package sqlparse
+
+import "strings"
+
+// cte is one query of a WITH clause.
+type cte struct {
+	// name includes the list of columns, and whole also SEARCH and CYCLE.
+	name, body, whole span
+}
+
+// withClause takes a WITH clause if one comes next, and stops at the statement behind it.
+func (w *walker) withClause() (ctes []cte, recursive bool, err error) {
+	if !w.accept("WITH") {
+		return nil, false, nil
+	}
+	// RECURSIVE is not reserved, so a query may have that name.
+	recursive = !w.word(w.at+1, "AS") && !w.punct(w.at+1, '(') && w.accept("RECURSIVE")
+	for more := true; more; more = w.acceptPunct(',') {
+		begin := w.at
+		w.at++
+		w.parenthesized()
+		c := cte{name: span{begin, w.at}}
+		if !w.accept("AS") {
+			return nil, false, w.unexpected("AS")
+		}
+		_ = w.accept("MATERIALIZED") || w.accept("NOT", "MATERIALIZED")
+		if c.body = w.parenthesized(); c.body.empty() {
+			return nil, false, w.unexpected("a query in parentheses")
+		}
+		if w.accept("SEARCH", "", "FIRST", "BY", "") {
+			for w.acceptPunct(',') {
+				w.at++
+			}
+			w.accept("SET", "")
+		}
+		if w.accept("CYCLE") {
+			for w.at < len(w.tokens) && !w.accept("USING", "") {
+				w.at++
+			}
+		}
+		c.whole = span{begin, w.at}
+		ctes = append(ctes, c)
+	}
+	if w.at >= len(w.tokens) {
+		return nil, false, w.unexpected("a statement")
+	}
+	return ctes, recursive, nil
+}
+
+// parenthesized takes a pair of parentheses if one comes next, and returns what is between them.
+func (w *walker) parenthesized() span {
+	if !w.acceptPunct('(') {
+		return span{}
+	}
+	inside := span{w.at, w.at}
+	for depth := w.tokens[w.at-1].depth; inside.to < len(w.tokens) && w.tokens[inside.to].depth > depth; {
+		inside.to++
+	}
+	w.at = inside.to + 1
+	return inside
+}
+
+// maxWithDepth bounds the nesting of WITH clauses, as each level passes over the tokens of the next.
+const maxWithDepth = 1000
+
+// proveRead returns nil only if the statement at token i and all queries of its WITH clauses are recognized as reads.
+// Subqueries elsewhere need no proof: no database lets them write.
+func (s *source) proveRead(i, depth int) error {
+	if depth > maxWithDepth {
+		return Refuse("WITH clauses nested more than 1,000 deep", "list the queries in one clause")
+	}
+	w := walker{source: s, at: i}
+	for w.acceptPunct('(') {
+	}
+	ctes, _, err := w.withClause()
+	switch {
+	case err != nil:
+		return err
+	case ctes != nil:
+		if err := s.proveReads(ctes, depth+1); err != nil {
+			return err
+		}
+		return s.proveRead(w.at, depth+1)
+	case w.queryNext(w.at):
+		return nil
+	case w.changeNext():
+		return Refuse("a WITH clause that writes", RemedyReadFirst)
+	case w.at < len(w.tokens) && w.statements[strings.ToUpper(w.text(w.at))] != nil:
+		return Refuse("this kind of statement behind a WITH clause", RemedyOutside)
+	}
+	return w.unexpected("a query")
+}
+
+func (s *source) proveReads(ctes []cte, depth int) error {
+	for _, c := range ctes {
+		if err := s.proveRead(c.body.from, depth); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// changeNext reports whether a statement that changes rows comes next.
+func (w *walker) changeNext() bool {
+	return w.word(w.at, "INSERT") || w.word(w.at, "UPDATE") || w.word(w.at, "DELETE") || w.word(w.at, "REPLACE") || w.word(w.at, "MERGE")
+}
+
+// with takes a statement, and before it any WITH clause that only reads.
+func (w *walker) with() error {
+	ctes, _, err := w.withClause()
+	if err != nil {
+		return err
+	}
+	for _, c := range ctes {
+		name, _ := w.name(c.name.from)
+		w.made = append(w.made, name)
+	}
+	read := w.statements[strings.ToUpper(w.text(w.at))]
+	if read == nil || !w.changeNext() {
+		return w.query()
+	}
+	if err := w.proveReads(ctes, 0); err != nil {
+		return err
+	}
+	w.verb = w.at
+	return read(w)
+}
