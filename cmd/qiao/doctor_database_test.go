@@ -123,3 +123,11 @@ func TestDoctorWarnsOfASecondCluster(t *testing.T) {
 		require.Contains(t, out, "NOTE    coordinators: undo_log has an old record of 127.0.0.2:1:3")
 	})
 }
+
+func TestDoctorNamesADefaultThatWrites(t *testing.T) {
+	t.Parallel()
+	server, e := startServerProcess(t, t.TempDir()), examine(t, "pgx", testenv.PostgreSQL(t))
+	e.exec("CREATE FUNCTION next_no() RETURNS INT LANGUAGE sql AS 'UPDATE tally SET n = n + 1 RETURNING n'",
+		"CREATE TABLE invoice (id INT PRIMARY KEY, no INT DEFAULT next_no())")
+	require.Regexp(t, "NOTE +tables: the function next_no may change rows.* column no of table invoice", e.doctor(server))
+}

@@ -20,6 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -158,7 +159,7 @@ func (r *Resource) probe(ctx context.Context) error {
 	})
 }
 
-// warn says what the database hides from this user, and which counters will not share their rows.
+// warn says what the database hides from this user, which writes no rollback undoes, and which counters will not share their rows.
 func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 	_ = r.pool.Do(ctx, func(s *sidepool.Session) error {
 		for _, name := range strings.FieldsFunc(r.cfg.Counters, func(c rune) bool { return c == ',' || unicode.IsSpace(c) }) {
@@ -172,10 +173,14 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 			}
 		}
 		spots, err := r.source.Dialect.Tables().BlindSpots(ctx, s)
+		hidden, unread := meta.HiddenWrites(ctx, s, r.source.Dialect.ID())
+		for _, write := range hidden {
+			spots = append(spots, write.Hazard())
+		}
 		for _, spot := range spots {
 			log.Warn(spot.Reason, "remedy", spot.Remedy, "resource", protocol.HideCredentials(r.ID()))
 		}
-		return err
+		return errors.Join(err, unread)
 	})
 }
 

@@ -18,6 +18,9 @@ type catalogue struct {
 	view func(context.Context, Queryer, name) ([][]any, error)
 	// functions is the query for the stored functions of a name.
 	functions string
+	// allFunctions lists each function's name, whether it is allowed to write, whether it does whatever its text says,
+	// and its text. callers lists the Name and Description of each Caller, and a text with its calls.
+	allFunctions, callers string
 	// definitions returns, in its last column, texts for sqlparse.Constraints; no rows if the user may not read them.
 	definitions func(context.Context, Queryer, name, *schema.Table) ([][]any, error)
 }
@@ -25,11 +28,11 @@ type catalogue struct {
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
 		table: readMySQL, watch: mysqlWatch, rights: mysqlRights, view: mysqlView, functions: mysqlFunction,
-		definitions: mysqlDefinitions,
+		definitions: mysqlDefinitions, allFunctions: mysqlAllFunctions, callers: mysqlCallers,
 	},
 	schema.PostgreSQL: {
 		table: readPostgres, watch: postgresWatch, rights: postgresRights, view: postgresView, functions: postgresFunction,
-		definitions: postgresDefinitions,
+		definitions: postgresDefinitions, allFunctions: postgresAllFunctions, callers: postgresCallers,
 	},
 	schema.SQLite: {table: readSQLite, version: "PRAGMA main.schema_version", definitions: sqliteDefinitions},
 }

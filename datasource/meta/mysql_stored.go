@@ -7,6 +7,15 @@ const mysqlFunction = `SELECT IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), I
 		FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND sql_data_access IN ('MODIFIES SQL DATA', 'CONTAINS SQL')
 		AND routine_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND routine_name = ?`
 
+const (
+	mysqlAllFunctions = `SELECT routine_name, IF(sql_data_access IN ('MODIFIES SQL DATA', 'CONTAINS SQL'), 1, 0),
+		IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), routine_definition
+		FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND routine_schema = DATABASE()`
+	// Defaults and constraints cannot call stored functions there.
+	mysqlCallers = `SELECT table_name, CONCAT('view ', table_name), view_definition FROM information_schema.views
+		WHERE table_schema = DATABASE() ORDER BY 1`
+)
+
 func mysqlView(ctx context.Context, conn Queryer, n name) ([][]any, error) {
 	return conn.Query(ctx, `SELECT view_definition FROM information_schema.views`+inTable+` AND is_updatable = 'YES'`, tableArgs(n)...)
 }

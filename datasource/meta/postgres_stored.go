@@ -7,10 +7,38 @@ import (
 )
 
 // postgresFunction lists the functions of a name that may change rows, which only VOLATILE ones can, with the text of each.
-const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, CASE WHEN p.prosrc <> '' THEN p.prosrc ELSE substring(pg_catalog.pg_get_functiondef(p.oid) FROM '(?:BEGIN ATOMIC|RETURN ).*') END
+const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `
 		FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_namespace AS n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.provolatile = 'v' AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c') AND n.nspname <> 'pg_catalog'
 		AND $1::text IN ('', n.nspname::text) AND p.proname = $2::text`
+
+const (
+	// postgresBody is the text of the function p.
+	postgresBody = `CASE WHEN p.prosrc <> '' THEN p.prosrc ELSE substring(pg_catalog.pg_get_functiondef(p.oid) FROM '(?:BEGIN ATOMIC|RETURN ).*') END`
+	// postgresOwnFunctions leaves out those of the server and of its extensions.
+	postgresOwnFunctions = ` FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
+		WHERE p.oid >= 16384 AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c')
+		AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype) AND NOT EXISTS (SELECT 1 FROM pg_catalog.pg_depend AS e
+			WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e')`
+	postgresAllFunctions = `SELECT p.proname::text, (p.provolatile = 'v')::int, (l.lanname NOT IN ('sql', 'plpgsql'))::int, ` +
+		postgresBody + postgresOwnFunctions
+	// postgresCallers lists what depends on a function, with the relation that owns it or has it as a column's type. A
+	// STABLE function is a caller too: AT trusts it, but the server lets it call one that writes.
+	postgresCallers = `SELECT COALESCE(c.relname, f.proname, '')::text, pg_catalog.pg_describe_object(d.classid, d.objid, d.objsubid),
+			'"' || replace(called.proname, '"', '""') || '"()'
+		FROM (SELECT p.oid, p.proname` + postgresOwnFunctions + `) AS called
+		JOIN pg_catalog.pg_depend AS d ON d.refclassid = 'pg_catalog.pg_proc'::regclass AND d.refobjid = called.oid
+		LEFT JOIN pg_catalog.pg_proc AS f ON d.classid = f.tableoid AND f.oid = d.objid
+		LEFT JOIN LATERAL (
+			SELECT o.refobjid AS oid FROM pg_catalog.pg_depend AS o WHERE o.classid = d.classid AND o.objid = d.objid
+				AND o.refclassid = 'pg_catalog.pg_class'::regclass AND o.deptype IN ('a', 'i')
+			UNION SELECT o.objid FROM pg_catalog.pg_depend AS o WHERE o.refclassid = d.classid AND o.refobjid = d.objid
+				AND o.classid = 'pg_catalog.pg_class'::regclass
+		) AS owner ON true LEFT JOIN pg_catalog.pg_class AS c ON c.oid = owner.oid
+		WHERE f.prokind IS DISTINCT FROM 'f' AND f.prokind IS DISTINCT FROM 'p'
+		UNION SELECT p.proname::text, pg_catalog.pg_describe_object(p.tableoid, p.oid, 0), ` + postgresBody + postgresOwnFunctions + `
+		AND p.provolatile <> 'v' ORDER BY 2`
+)
 
 func postgresView(ctx context.Context, conn Queryer, n name) ([][]any, error) {
 	// 28 has the bits of INSERT, UPDATE and DELETE. A trigger or a further rule would make these changes in its own way.

@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -72,6 +74,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if s.OneWay() {
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
+	e.Notes = append(e.Notes, c.hiddenWrites(ctx, query+" "+strings.Join(e.Tables, " "))...)
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
 	e.Strategy, e.RoundTrips = strings.Join(stages, ", then "), roundTrips(s, steps)
@@ -83,6 +86,24 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		e.Notes = append(e.Notes, "no debit of a counter, so its locks are exclusive: "+fallback)
 	}
 	return e, err
+}
+
+// hiddenWrites describes the functions that may change rows when a text uses the objects that it names.
+func (c *Conn) hiddenWrites(ctx context.Context, text string) (notes []string) {
+	hidden, err := meta.HiddenWrites(ctx, catalog{c}, c.dialect.ID())
+	if err != nil {
+		return []string{"it is unknown whether defaults or views call functions that change rows: " + err.Error()}
+	}
+	for _, write := range hidden {
+		write.Callers = slices.DeleteFunc(write.Callers, func(caller meta.Caller) bool {
+			named, _ := regexp.MatchString(`(?i)\W`+regexp.QuoteMeta(caller.Name)+`(\W|$)`, text)
+			return caller.Name == "" || !named
+		})
+		if len(write.Callers) > 0 {
+			notes = append(notes, write.Hazard().Reason)
+		}
+	}
+	return notes
 }
 
 // roundTrips surrounds the steps of a plan with their transaction, and groups them as session does.

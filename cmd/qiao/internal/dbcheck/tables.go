@@ -59,6 +59,10 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	if err != nil {
 		return nil, fmt.Errorf("read the user's privileges: %w", err)
 	}
+	hidden, unread := meta.HiddenWrites(ctx, conn, d)
+	for _, write := range hidden {
+		spots = append(spots, write.Hazard())
+	}
 	for _, spot := range spots {
 		findings = append(findings, Finding{Found: spot.Reason, Remedy: spot.Remedy})
 	}
@@ -80,7 +84,7 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 			}))
 		}
 	}
-	return findings, nil
+	return findings, unread
 }
 
 // refusals has a finding for each hazard of a table, and for each trigger that AT can judge only when it runs.
