@@ -14,14 +14,14 @@ import (
 
 // Inquire implements inquiry.Responder. It calls no step and writes nothing.
 func (r resource) Inquire(ctx context.Context, id string) (report inquiry.Report, err error) {
-	claimed := r.e.driver.Life(id) != nil // before the read, which then has all that an ended run wrote
+	active := r.e.driver.Life(id) != nil // before the read, which then has all that an ended run wrote
 	log, d, err := r.e.driver.Load(ctx, id)
 	switch {
 	case errors.Is(err, sagalog.ErrNotFound):
-		return inquiry.Report{Busy: claimed}, nil
+		return inquiry.Report{Busy: active}, nil
 	case err != nil:
 		return report, err
-	case claimed || log.Instance.Live:
+	case active || log.Instance.Live:
 		return inquiry.Report{Busy: true, Awaits: r.awaits(ctx, log)}, nil
 	case d.Type == sagalog.Code:
 		report, err = r.e.code.Inquire(ctx, log, d)

@@ -25,7 +25,7 @@ func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
 }
 
 func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err error) {
-	l := &c.lease
+	co := &c.checkout
 	var scope exec.Scope
 	for _, q := range b.QueuedQueries {
 		own, err := c.enter(ctx, q.SQL)
@@ -36,7 +36,7 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	}
 	results := &connBatch{conn: c}
 	switch begins := pgx.FailedBatchResults(b, nil).Tx() != nil; {
-	case l.conn == nil:
+	case co.conn == nil:
 		err = errReleased
 	case begins && c.tx != nil:
 		err = wrap.ErrWithin
@@ -45,27 +45,27 @@ func (c *Conn) sendBatch(ctx context.Context, b *pgx.Batch) (_ *connBatch, err e
 	case scope.Protected():
 		results.BatchResults, err = c.executeBatch(ctx, scope, b.QueuedQueries)
 	case begins:
-		results.BatchResults = l.conn.SendBatch(ctx, b)
+		results.BatchResults = co.conn.SendBatch(ctx, b)
 		if results.tx, err = c.begin(ctx, exec.TxOptions{Native: results.BatchResults.Tx()}); err == nil {
-			_, err = l.exec.Enter(ctx, "") // it has run statements, so no global transaction can be joined
+			_, err = co.exec.Enter(ctx, "") // it has run statements, so no global transaction can be joined
 		}
 	default:
-		results.BatchResults = l.conn.SendBatch(ctx, b)
+		results.BatchResults = co.conn.SendBatch(ctx, b)
 	}
 	return results, err
 }
 
 func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx.QueuedQuery) (_ *bufferedBatch, err error) {
-	l := &c.lease
-	l.running = make([]exec.Request, len(queued))
+	co := &c.checkout
+	co.running = make([]exec.Request, len(queued))
 	for i, q := range queued {
-		if l.running[i], err = c.request(ctx, q.SQL, q.Arguments, true); err != nil {
+		if co.running[i], err = c.request(ctx, q.SQL, q.Arguments, true); err != nil {
 			return nil, err
 		}
 	}
-	l.mode, l.formats = nil, nil // a batch has neither
-	results, err := l.exec.ExecuteBatch(ctx, scope, l.running)
-	if l.conn == nil { // a wait for global locks has failed
+	co.mode, co.formats = nil, nil // a batch has neither
+	results, err := co.exec.ExecuteBatch(ctx, scope, co.running)
+	if co.conn == nil { // a wait for global locks has failed
 		results = nil
 	}
 	batch := &bufferedBatch{queued: queued, failure: err}

@@ -77,7 +77,7 @@ func (c *Conn) rowsOf(result exec.Result) pgx.Rows {
 	if !ok {
 		rows = &bufferedRows{}
 	}
-	rows.types, rows.tag = c.lease.conn.TypeMap(), commandTag(result)
+	rows.types, rows.tag = c.checkout.conn.TypeMap(), commandTag(result)
 	return rows
 }
 

@@ -17,7 +17,7 @@ import (
 // Conn is an acquired connection. It has the methods of a pgxpool.Conn, with Raw in place of Conn and Hijack. One
 // goroutine at a time may use it.
 type Conn struct {
-	lease lease
+	checkout checkout
 	// tx is the open transaction, or nil.
 	tx *tx
 	// transient means that the pool has acquired it for one call or transaction.
@@ -27,8 +27,8 @@ type Conn struct {
 // Release returns the connection to the pool, and rolls an open transaction back. Further calls do nothing.
 func (c *Conn) Release() {
 	c.tx = nil
-	c.lease.exec.Release()
-	_ = c.lease.exec.Close(c.lease.detach) // which cannot fail
+	c.checkout.exec.Release()
+	_ = c.checkout.exec.Close(c.checkout.detach) // which cannot fail
 }
 
 // finish is called when the application is done with a result or a transaction.
@@ -40,43 +40,43 @@ func (c *Conn) finish() {
 
 // Ping checks that the database answers.
 func (c *Conn) Ping(ctx context.Context) error {
-	if c.lease.conn == nil {
+	if c.checkout.conn == nil {
 		return errReleased
 	}
-	return c.lease.conn.Ping(ctx)
+	return c.checkout.conn.Ping(ctx)
 }
 
 // Raw calls f with pgx's own connection, for work such as WaitForNotification. f must not keep it. AT cannot undo that
 // work, so in a global transaction Raw fails with datasource.ErrUnsupported.
 func (c *Conn) Raw(ctx context.Context, f func(*pgx.Conn) error) error {
-	l := &c.lease
-	if l.conn == nil {
+	co := &c.checkout
+	if co.conn == nil {
 		return errReleased
 	}
-	return l.exec.Lend(ctx, func() error {
-		clear(l.session.prepared) // f may give the names other texts
-		return f(l.conn)
+	return co.exec.Lend(ctx, func() error {
+		clear(co.session.prepared) // f may give the names other texts
+		return f(co.conn)
 	})
 }
 
 // enter precedes each statement of the application.
 func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err error) {
-	l := &c.lease
-	if l.conn == nil {
+	co := &c.checkout
+	if co.conn == nil {
 		return scope, errReleased
 	}
 	if c.tx != nil {
-		l.startCall(ctx)
+		co.startCall(ctx)
 	}
-	xid, _ := l.exec.BoundXID()
-	strict := l.pool.strict != nil && xid == "" && (c.tx == nil || !c.tx.allowsLocal)
-	if sql, err = l.textOf(ctx, sql, strict); err == nil && strict {
-		err = l.pool.strict.CheckWrite(ctx, sql)
+	xid, _ := co.exec.BoundXID()
+	strict := co.pool.strict != nil && xid == "" && (c.tx == nil || !c.tx.allowsLocal)
+	if sql, err = co.textOf(ctx, sql, strict); err == nil && strict {
+		err = co.pool.strict.CheckWrite(ctx, sql)
 	}
 	if err != nil {
 		return scope, err
 	}
-	if scope, err = l.exec.Enter(ctx, sql); err == nil && scope.Protected() {
+	if scope, err = co.exec.Enter(ctx, sql); err == nil && scope.Protected() {
 		err = c.checkIdle()
 	}
 	return scope, err
@@ -84,7 +84,7 @@ func (c *Conn) enter(ctx context.Context, sql string) (scope exec.Scope, err err
 
 // checkIdle keeps AT from committing a transaction that it has not begun.
 func (c *Conn) checkIdle() error {
-	if pg := c.lease.conn.PgConn(); c.tx == nil && !pg.IsClosed() && pg.TxStatus() != 'I' {
+	if pg := c.checkout.conn.PgConn(); c.tx == nil && !pg.IsClosed() && pg.TxStatus() != 'I' {
 		return sqlparse.Refuse("a transaction that was begun by a statement", "use Begin or BeginTx")
 	}
 	return nil
@@ -92,7 +92,7 @@ func (c *Conn) checkIdle() error {
 
 // bindXID fills in the outbox's arguments that stand for the global transaction.
 func (c *Conn) bindXID(args []any) []any {
-	xid, bound := c.lease.exec.BoundXID()
+	xid, bound := c.checkout.exec.BoundXID()
 	for i, arg := range args {
 		if v := (driver.NamedValue{Value: arg}); wrap.BindXID(&v, bound, xid) {
 			args = slices.Clone(args)
@@ -104,16 +104,16 @@ func (c *Conn) bindXID(args []any) []any {
 
 // request does what pgx does with leading arguments that are options, and with the name of a prepared statement.
 func (c *Conn) request(ctx context.Context, sql string, args []any, query bool) (r exec.Request, err error) {
-	l := &c.lease
-	l.mode, l.formats = nil, nil
+	co := &c.checkout
+	co.mode, co.formats = nil, nil
 	var rewriter pgx.QueryRewriter
 options:
 	for ; len(args) > 0; args = args[1:] {
 		switch option := args[0].(type) {
 		case pgx.QueryExecMode:
-			l.mode = []any{option}
+			co.mode = []any{option}
 		case pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
-			l.formats = option
+			co.formats = option
 		case pgx.QueryRewriter:
 			rewriter = option
 		default:
@@ -122,12 +122,12 @@ options:
 	}
 	r = exec.Request{SQL: sql, Args: c.bindXID(args), Query: query}
 	if rewriter != nil {
-		if r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, l.conn, sql, r.Args); err != nil {
+		if r.SQL, r.Args, err = rewriter.RewriteQuery(ctx, co.conn, sql, r.Args); err != nil {
 			return r, fmt.Errorf("rewrite query failed: %w", err)
 		}
 	}
-	if r.SQL, err = l.textOf(ctx, r.SQL, true); err == nil && r.SQL != sql {
-		_, err = l.exec.Enter(ctx, r.SQL)
+	if r.SQL, err = co.textOf(ctx, r.SQL, true); err == nil && r.SQL != sql {
+		_, err = co.exec.Enter(ctx, r.SQL)
 	}
 	return r, err
 }
@@ -137,8 +137,8 @@ func (c *Conn) execute(ctx context.Context, scope exec.Scope, sql string, args [
 	if err != nil {
 		return exec.Result{}, err
 	}
-	c.lease.running = []exec.Request{r}
-	return c.lease.exec.Execute(ctx, scope, r)
+	c.checkout.running = []exec.Request{r}
+	return c.checkout.exec.Execute(ctx, scope, r)
 }
 
 // Exec runs a statement.
@@ -148,7 +148,7 @@ func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.Co
 		return tag, err
 	}
 	if !scope.Protected() {
-		return c.lease.conn.Exec(ctx, sql, c.bindXID(args)...)
+		return c.checkout.conn.Exec(ctx, sql, c.bindXID(args)...)
 	}
 	result, err := c.execute(ctx, scope, sql, args, false)
 	if err != nil {
@@ -164,7 +164,7 @@ func (c *Conn) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, er
 	switch {
 	case err != nil:
 	case !scope.Protected():
-		rows.Rows, err = c.lease.conn.Query(ctx, sql, args...)
+		rows.Rows, err = c.checkout.conn.Query(ctx, sql, args...)
 	default:
 		var result exec.Result
 		if result, err = c.execute(ctx, scope, sql, args, true); err == nil {

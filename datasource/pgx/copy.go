@@ -18,13 +18,13 @@ const maxCopyArgs = 2000
 // CopyFrom inserts the rows of src, all or none. In a global transaction it reads them into memory and runs INSERTs,
 // whose rows AT can record.
 func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (n int64, err error) {
-	l, name := &c.lease, table.Sanitize()
+	co, name := &c.checkout, table.Sanitize()
 	scope, err := c.enter(ctx, "INSERT INTO "+name)
 	switch {
 	case err != nil:
 		return 0, err
 	case !scope.Protected():
-		return l.conn.CopyFrom(ctx, table, columns, src)
+		return co.conn.CopyFrom(ctx, table, columns, src)
 	case len(columns) == 0:
 		return 0, sqlparse.Refuse("CopyFrom without columns", "name them")
 	}
@@ -33,17 +33,17 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 		quoted[i] = pgx.Identifier{column}.Sanitize()
 	}
 	list := strings.Join(quoted, ", ")
-	rows, err := encodeRows(ctx, l.conn, "SELECT "+list+" FROM "+name, src)
+	rows, err := encodeRows(ctx, co.conn, "SELECT "+list+" FROM "+name, src)
 	if err != nil {
 		return 0, err
 	}
-	l.running, l.mode, l.formats = nil, nil, nil
+	co.running, co.mode, co.formats = nil, nil, nil
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {
 		// COPY writes the given values to identity columns too.
 		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", name, list, placeholders(len(chunk), len(columns)))
-		l.running = append(l.running, exec.Request{SQL: insert, Args: slices.Concat(chunk...)})
+		co.running = append(co.running, exec.Request{SQL: insert, Args: slices.Concat(chunk...)})
 	}
-	results, err := l.exec.ExecuteBatch(ctx, scope, l.running)
+	results, err := co.exec.ExecuteBatch(ctx, scope, co.running)
 	if err != nil {
 		return 0, err
 	}

@@ -14,41 +14,41 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 )
 
-func (l *lease) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	if l.conn == nil {
+func (co *checkout) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+	if co.conn == nil {
 		return nil, errReleased
 	}
-	rows, err := l.conn.Query(ctx, query, slices.Concat(l.mode, []any{pgx.QueryResultFormats{pgx.TextFormatCode}}, args)...)
+	rows, err := co.conn.Query(ctx, query, slices.Concat(co.mode, []any{pgx.QueryResultFormats{pgx.TextFormatCode}}, args)...)
 	if err != nil {
 		return nil, err
 	}
 	return pgx.CollectRows(rows, func(pgx.CollectableRow) ([]any, error) { return plainValues(rows, 0) })
 }
 
-func (l *lease) Exec(ctx context.Context, query string, args ...any) (int64, error) {
-	result, err := l.Run(ctx, exec.Command{Statement: dialect.Statement{SQL: query, Args: args}})
+func (co *checkout) Exec(ctx context.Context, query string, args ...any) (int64, error) {
+	result, err := co.Run(ctx, exec.Command{Statement: dialect.Statement{SQL: query, Args: args}})
 	if err != nil {
 		return 0, err
 	}
 	return result.RowsAffected()
 }
 
-func (l *lease) Run(ctx context.Context, cmd exec.Command) (exec.Result, error) {
-	if l.conn == nil {
+func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, error) {
+	if co.conn == nil {
 		return exec.Result{}, errReleased
 	}
-	args := slices.Concat(l.mode, cmd.Args)
+	args := slices.Concat(co.mode, cmd.Args)
 	if cmd.Fetch == exec.Discard {
-		tag, err := l.conn.Exec(ctx, cmd.SQL, args...)
+		tag, err := co.conn.Exec(ctx, cmd.SQL, args...)
 		return exec.Result{Summary: summary{driver.RowsAffected(tag.RowsAffected()), tag}}, err
 	}
-	if formats := l.formats; formats != nil {
+	if formats := co.formats; formats != nil {
 		if each, _ := formats.(pgx.QueryResultFormats); len(each) > 1 { // a single one stands for all columns
 			formats = slices.Concat(each, make(pgx.QueryResultFormats, cmd.Extra))
 		}
 		args = slices.Insert(args, 0, formats)
 	}
-	rows, err := l.conn.Query(ctx, cmd.SQL, args...)
+	rows, err := co.conn.Query(ctx, cmd.SQL, args...)
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
@@ -61,24 +61,24 @@ type summary struct {
 	tag pgconn.CommandTag
 }
 
-func (l *lease) CheckSyntax(ctx context.Context, query string) error {
-	_, err := l.conn.Prepare(ctx, "", query)
+func (co *checkout) CheckSyntax(ctx context.Context, query string) error {
+	_, err := co.conn.Prepare(ctx, "", query)
 	return err
 }
 
 // ForgetPrepared does nothing, because PostgreSQL plans a statement again when the search path has changed.
-func (*lease) ForgetPrepared() {}
+func (*checkout) ForgetPrepared() {}
 
 // Begin takes pgx.TxOptions as the native options, or a pgx.Tx that a batch has begun.
-func (l *lease) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverTx, err error) {
-	if l.conn == nil {
+func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverTx, err error) {
+	if co.conn == nil {
 		return nil, errReleased
 	}
 	inner, begun := o.Native.(pgx.Tx)
 	if options, _ := o.Native.(pgx.TxOptions); !begun {
-		inner, err = l.conn.BeginTx(l.current(ctx), options)
+		inner, err = co.conn.BeginTx(co.current(ctx), options)
 	}
-	return driverTx(func(end func(pgx.Tx, context.Context) error) error { return end(inner, l.current(ctx)) }), err
+	return driverTx(func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }), err
 }
 
 type driverTx func(end func(pgx.Tx, context.Context) error) error
@@ -86,21 +86,21 @@ type driverTx func(end func(pgx.Tx, context.Context) error) error
 func (t driverTx) Commit() error   { return t(pgx.Tx.Commit) }
 func (t driverTx) Rollback() error { return t(pgx.Tx.Rollback) }
 
-func (l *lease) startCall(ctx context.Context) { l.call = func() context.Context { return ctx } }
+func (co *checkout) startCall(ctx context.Context) { co.call = func() context.Context { return ctx } }
 
-func (l *lease) current(fallback context.Context) context.Context {
-	if l.call == nil {
+func (co *checkout) current(fallback context.Context) context.Context {
+	if co.call == nil {
 		return fallback
 	}
-	return l.call()
+	return co.call()
 }
 
-func (l *lease) Pipeline() pipeline.Pipeline {
-	if l.conn == nil {
+func (co *checkout) Pipeline() pipeline.Pipeline {
+	if co.conn == nil {
 		return nil
 	}
-	p := nativePipeline{pipeline.Pgx{Conn: l.conn}, l}
-	if l.mode != nil || l.pool.tracesQueriesOnly { // a batch cannot be given a mode
+	p := nativePipeline{pipeline.Pgx{Conn: co.conn}, co}
+	if co.mode != nil || co.pool.tracesQueriesOnly { // a batch cannot be given a mode
 		return pipeline.OneByOne{Pipeline: p}
 	}
 	return p
@@ -109,7 +109,7 @@ func (l *lease) Pipeline() pipeline.Pipeline {
 // nativePipeline follows the conventions of pgx where they differ from those of database/sql.
 type nativePipeline struct {
 	pipeline.Pgx
-	lease *lease
+	checkout *checkout
 }
 
 func (p nativePipeline) Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error) {
@@ -121,7 +121,7 @@ func (p nativePipeline) Queries(ctx context.Context, begin bool, queries []diale
 }
 
 func (p nativePipeline) End(ctx context.Context, statement string) error {
-	ctx = p.lease.current(ctx)
+	ctx = p.checkout.current(ctx)
 	err := p.Pgx.End(ctx, statement)
 	if err != nil && p.PgConn().TxStatus() != 'I' {
 		_ = p.Close(ctx) // or a later statement could commit changes that have no undo record

@@ -69,21 +69,21 @@ func (p *Pool) AcquireFunc(ctx context.Context, f func(*Conn) error) error {
 func (p *Pool) AcquireAllIdle(ctx context.Context) (conns []*Conn) {
 	for _, idle := range p.inner.AcquireAllIdle(ctx) {
 		c := p.newConn(ctx, false)
-		c.lease.attach(idle)
+		c.checkout.attach(idle)
 		conns = append(conns, c)
 	}
 	return conns
 }
 
 func (p *Pool) newConn(ctx context.Context, transient bool) *Conn {
-	c := &Conn{transient: transient, lease: lease{pool: p, hookValues: ctx, pinned: !transient}}
-	c.lease.exec = p.source.NewConn(&c.lease)
+	c := &Conn{transient: transient, checkout: checkout{pool: p, hookValues: ctx, pinned: !transient}}
+	c.checkout.exec = p.source.NewConn(&c.checkout)
 	return c
 }
 
 func (p *Pool) acquire(ctx context.Context, transient bool) (*Conn, error) {
 	c := p.newConn(ctx, transient)
-	if err := c.lease.acquire(ctx, wrap.XID(ctx)); err != nil {
+	if err := c.checkout.acquire(ctx, wrap.XID(ctx)); err != nil {
 		return nil, err
 	}
 	return c, nil

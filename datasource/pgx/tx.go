@@ -35,9 +35,9 @@ func (c *Conn) Begin(ctx context.Context) (pgx.Tx, error) { return c.BeginTx(ctx
 func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
 	custom := options.BeginQuery != "" || options.CommitQuery != ""
 	switch {
-	case c.lease.conn == nil:
+	case c.checkout.conn == nil:
 		return nil, errReleased
-	case !c.lease.pool.source.Protects(ctx):
+	case !c.checkout.pool.source.Protects(ctx):
 	case custom:
 		return nil, sqlparse.Refuse("a transaction with a BeginQuery or CommitQuery", "use the other fields of pgx.TxOptions")
 	default:
@@ -51,7 +51,7 @@ func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, erro
 	}
 	t, err := c.begin(ctx, o)
 	if err == nil && custom { // it counts as a statement, so no global transaction can be joined
-		_, err = c.lease.exec.Enter(ctx, options.BeginQuery)
+		_, err = c.checkout.exec.Enter(ctx, options.BeginQuery)
 	}
 	return t, err
 }
@@ -60,10 +60,10 @@ func (c *Conn) begin(ctx context.Context, o exec.TxOptions) (pgx.Tx, error) {
 	if c.tx != nil {
 		return nil, wrap.ErrWithin
 	}
-	c.lease.startCall(ctx)
-	inner, err := c.lease.exec.Begin(context.WithoutCancel(ctx), o)
+	c.checkout.startCall(ctx)
+	inner, err := c.checkout.exec.Begin(context.WithoutCancel(ctx), o)
 	if err != nil {
-		c.lease.call = nil
+		c.checkout.call = nil
 		return nil, err
 	}
 	c.tx = &tx{conn: c, inner: inner, allowsLocal: ctx.Value(xid.ContextKey) != nil}
@@ -98,7 +98,7 @@ func (t *tx) Begin(ctx context.Context) (pgx.Tx, error) {
 
 func (t *tx) Commit(ctx context.Context) error {
 	return t.end(ctx, "release savepoint ", func() error {
-		if conn := t.conn.lease.conn; conn != nil && conn.PgConn().TxStatus() == 'E' { // AT does not see errors of streamed rows
+		if conn := t.conn.checkout.conn; conn != nil && conn.PgConn().TxStatus() == 'E' { // AT does not see errors of streamed rows
 			return cmp.Or(t.inner.Rollback(), pgx.ErrTxCommitRollback)
 		}
 		err := t.inner.Commit(ctx)
@@ -123,11 +123,11 @@ func (t *tx) end(ctx context.Context, nested string, outermost func() error) (er
 		return err
 	}
 	defer func() {
-		c.tx, c.lease.call = nil, nil
+		c.tx, c.checkout.call = nil, nil
 		c.finish()
 	}()
-	c.lease.startCall(ctx)
-	c.lease.pinned = true
+	c.checkout.startCall(ctx)
+	c.checkout.pinned = true
 	return outermost()
 }
 
@@ -164,23 +164,23 @@ func (t *tx) CopyFrom(ctx context.Context, table pgx.Identifier, columns []strin
 }
 
 func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDescription, error) {
-	l := &t.conn.lease
-	if t.closed() || l.conn == nil {
+	co := &t.conn.checkout
+	if t.closed() || co.conn == nil {
 		return nil, pgx.ErrTxClosed
 	}
-	if _, err := l.exec.Prepare(ctx, sql); err != nil {
+	if _, err := co.exec.Prepare(ctx, sql); err != nil {
 		return nil, err
 	}
-	description, err := l.conn.Prepare(ctx, name, sql)
+	description, err := co.conn.Prepare(ctx, name, sql)
 	if err == nil && name != "" {
-		l.session.prepared[name], l.pinned = sql, true
+		co.session.prepared[name], co.pinned = sql, true
 	}
 	return description, err
 }
 
 // Conn cannot return an error, so in a global transaction it makes the later statements and Commit fail.
 func (t *tx) Conn() *pgx.Conn {
-	conn := t.conn.lease.conn
+	conn := t.conn.checkout.conn
 	if conn == nil || t.conn.tx == nil || t.conn.tx.inner != t.inner {
 		return nil
 	}
@@ -206,7 +206,7 @@ func (t *tx) LargeObjects() (objects pgx.LargeObjects) {
 type largeObjectTx struct{ *tx }
 
 func (t largeObjectTx) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	if bound, _ := t.conn.lease.exec.BoundXID(); bound != "" || wrap.XID(ctx) != "" {
+	if bound, _ := t.conn.checkout.exec.BoundXID(); bound != "" || wrap.XID(ctx) != "" {
 		return firstRow(failedRows(sqlparse.Refuse("large objects, which a global rollback would not restore", "use a bytea column")))
 	}
 	return t.tx.QueryRow(sqlctx.WithGlobalLocks(ctx, false), sql, args...)

@@ -20,7 +20,7 @@ import (
 // branch (org.apache.seata.common.Constants.SAGA_TRANS_NAME_PREFIX).
 const namePrefix = "$Saga_"
 
-// Begin claims a new instance. known is whether it will be logged; only then does it become a global transaction, whose
+// Begin activates a new instance. known is whether it will be logged; only then does it become a global transaction, whose
 // XID is its id.
 func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout time.Duration) (id string, life context.Context, err error) {
 	id = sagalog.NewID(time.Now())

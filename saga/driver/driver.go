@@ -43,7 +43,7 @@ type Driver struct {
 	work sync.WaitGroup
 }
 
-// Life is a claim: the state of a saga while this process runs it.
+// Life is the state of a saga while it is active: while this process runs it.
 type Life struct {
 	// Undo is closed when the saga is to be undone from where it is, because of Cause.
 	Undo  chan struct{}
@@ -52,7 +52,7 @@ type Life struct {
 	done  chan struct{}
 	// unlogged: nobody could continue it.
 	unlogged bool
-	// missed: Recover has found the saga claimed. Whoever has claimed it may not continue it.
+	// missed: Recover has found the sagan active. Whoever has activated it may not continue it.
 	missed bool
 	// ownedAt is the Instance.Updated with which this node got the saga; zero if it has not.
 	ownedAt time.Time
@@ -214,7 +214,7 @@ func (d *Driver) Signals(ctx context.Context, ids, names []string) ([]*machine.R
 
 var errUndefined = errors.New("its definition is not in the log")
 
-// Claim makes sure that an instance is driven once in this process. The context is
+// Claim activates an instance, so that it is driven once in this process. The context is
 // the run's: it has the values of ctx, such as a trace, and ends with the driver.
 func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) {
 	d.mu.Lock()
@@ -231,8 +231,8 @@ func (d *Driver) Claim(ctx context.Context, id string) (context.Context, error) 
 	return of, nil
 }
 
-// unclaim ends a claim.
-func (d *Driver) unclaim(id string) *Life {
+// dropLife makes a saga inactive.
+func (d *Driver) dropLife(id string) *Life {
 	d.mu.Lock()
 	defer d.work.Done()
 	defer d.mu.Unlock()
@@ -253,7 +253,7 @@ func (d *Driver) Explain(id string, err error) error {
 	return err
 }
 
-// Life returns the claim of a saga, or nil.
+// Life returns the state of an active saga, or nil.
 func (d *Driver) Life(id string) *Life {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -332,7 +332,7 @@ func (r *Run) Wait(ctx context.Context) (*Saga, error) {
 	}
 }
 
-// Run calls run in a new goroutine to drive a claimed saga to its end, and then shown for its state. If unanswered is
+// Run calls run in a new goroutine to drive an active saga to its end, and then shown for its state. If unanswered is
 // not nil, the outcome of the first write is unknown, and run is called only if the saga is in the log.
 func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, shown func() *Saga) *Run {
 	r := &Run{ID: id, done: make(chan struct{})}
@@ -342,7 +342,7 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 	d.mu.Unlock()
 	go func() {
 		defer close(r.done)
-		defer func() { d.endClaim(id, r.err) }()
+		defer func() { d.endLife(id, r.err) }()
 		if r.err = d.Log().confirmInsert(ctx, id, unanswered); r.err == nil {
 			r.err = run()
 		}
@@ -359,7 +359,7 @@ func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func(
 
 // First makes the first write of an instance. Its caller can repeat it, so it is tried
 // once. After sagalog.ErrUnanswered Run finds out whether the instance has begun; after
-// any other error it has not, and its claim ends.
+// any other error it has not, and its Life ends.
 func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error {
 	if b.Empty() {
 		return nil
@@ -368,7 +368,7 @@ func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error 
 	err := d.Store.Write(ctx, b)
 	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
 		d.abandon(ctx, b.Instance().ID, known)
-		d.unclaim(b.Instance().ID)
+		d.dropLife(b.Instance().ID)
 	}
 	return err
 }

@@ -10,19 +10,19 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// markOwned notes that the log has a claimed saga as this node's to run.
+// markOwned notes that the log has an active saga as this node's to run.
 func (d *Driver) markOwned(i *machine.Instance) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if l := d.running[i.ID]; l != nil { // nested sagas have no claim of their own
+	if l := d.running[i.ID]; l != nil { // nested sagas have no Life of their own
 		l.ownedAt = i.Updated
 		delete(d.idle, i.ID)
 	}
 }
 
-// endClaim ends a claim after the saga's last call has returned. If err has stopped the saga, the driver either looks
+// endLife ends a Life after the saga's last call has returned. If err has stopped the saga, the driver either looks
 // for it again later or releases it to other nodes.
-func (d *Driver) endClaim(id string, err error) {
+func (d *Driver) endLife(id string, err error) {
 	transient := IsOutage(err) || errors.Is(err, sagalog.ErrFenced) || errors.Is(err, ErrClosed)
 	d.mu.Lock()
 	held := d.running[id].ownedAt
@@ -42,7 +42,7 @@ func (d *Driver) endClaim(id string, err error) {
 	if refused || stopped && d.isClosing() {
 		d.releaseIdle()
 	}
-	if l := d.unclaim(id); transient || err != nil && l.missed {
+	if l := d.dropLife(id); transient || err != nil && l.missed {
 		d.needsRescan.Store(true)
 	}
 }
@@ -91,7 +91,7 @@ func (d *Driver) hasRefused(id string) bool {
 	return d.refused[id] != nil
 }
 
-// checkReleased finds out for Busy whether a claimed saga is released. It must follow the read of the instance, so that
+// checkReleased finds out for Busy whether an active saga is released. It must follow the read of the instance, so that
 // Batch.Restart fails if another node takes the saga in between.
 func (d *Driver) checkReleased(ctx context.Context, i *machine.Instance) (err error) {
 	if store, ok := d.Store.(sagalog.Releaser); ok && i.Live && !d.hasRefused(i.ID) {

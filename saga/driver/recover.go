@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Resume resumes a claimed saga from its log. Without a Run there was nothing to do, or it has failed, and the claim
+// Resume resumes an active saga from its log. Without a Run there was nothing to do, or it has failed, and the Life
 // ends.
 type Resume func(life context.Context, log *machine.Log, d sagalog.Definition) (*Run, *Saga, error)
 
@@ -39,13 +39,13 @@ func (d *Driver) TakeUp(ctx context.Context, id string, resume Resume) (*Saga, e
 		err = d.checkReleased(ctx, log.Instance)
 	}
 	if err != nil {
-		d.endClaim(id, err)
+		d.endLife(id, err)
 		return nil, err
 	}
 	return inBackground(id, func() (*Saga, error) {
 		r, saga, err := resume(life, log, definition)
 		if r == nil {
-			d.endClaim(id, err)
+			d.endLife(id, err)
 			return saga, d.Explain(id, err)
 		}
 		<-r.done
@@ -125,11 +125,11 @@ func (d *Driver) recoverOne(ctx context.Context, log *machine.Log, resume Resume
 		return err
 	}
 	d.markOwned(log.Instance)
-	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverClaimed(life, log, resume) }).Wait(ctx)
+	_, err = inBackground(id, func() (*Saga, error) { return nil, d.recoverActive(life, log, resume) }).Wait(ctx)
 	return err
 }
 
-// markMissed has the driver look for a claimed saga again if it is left without an end.
+// markMissed has the driver look for an active saga again if it is left without an end.
 func (d *Driver) markMissed(id string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -140,12 +140,12 @@ func (d *Driver) markMissed(id string) {
 	}
 }
 
-func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume Resume) error {
+func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Resume) error {
 	id, listed := log.Instance.ID, log.Instance.Updated
 	log, definition, err := d.Load(life, id)
 	err = OutageOf(err)
 	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) { // it has ended since, or another engine has taken it
-		d.unclaim(id)
+		d.dropLife(id)
 		return nil
 	}
 	var r *Run
@@ -153,7 +153,7 @@ func (d *Driver) recoverClaimed(life context.Context, log *machine.Log, resume R
 		r, _, err = resume(life, log, definition)
 	}
 	if r == nil {
-		d.endClaim(id, err)
+		d.endLife(id, err)
 		if errors.Is(err, sagalog.ErrTaken) {
 			return nil
 		}
@@ -207,7 +207,7 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 			if err == nil && d.needsRescan.CompareAndSwap(true, false) {
 				var own []*machine.Log
 				own, err = d.Store.Interrupted(ctx)
-				logs = append(logs, own...) // a saga that is in both is claimed once
+				logs = append(logs, own...) // a saga that is in both is activated once
 			}
 			if errors.Is(err, sagalog.ErrFenced) {
 				if err = d.rejoin(ctx); errors.Is(err, sagalog.ErrFenced) {

@@ -14,7 +14,7 @@ import (
 
 // A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
 // do the instances of a dead node. Each node has its own placeholder, by which it finds its instances after a restart.
-// Listing a released instance claims nothing: of several nodes, the one whose Batch.Restart comes first gets it.
+// Listing a released instance does not take it: of several nodes, the one whose Batch.Restart comes first gets it.
 const (
 	placeholderPrefix = "(released) "
 	likePlaceholder   = " LIKE '" + placeholderPrefix + "%'"

@@ -26,8 +26,8 @@ type session struct {
 	prepared map[string]string
 }
 
-// lease is the hold on a connection of the pool, and the executor's Driver.
-type lease struct {
+// checkout is the hold on a connection of the pool, and the executor's Driver.
+type checkout struct {
 	pool *Pool
 	exec *exec.Conn
 	// hookValues are those of the context of the first acquisition.
@@ -48,51 +48,51 @@ type lease struct {
 	call func() context.Context
 }
 
-var _ exec.Pooled = (*lease)(nil)
+var _ exec.Pooled = (*checkout)(nil)
 
-func (l *lease) acquire(ctx context.Context, xid string) error {
-	if xid != "" && l.pool.source.Watch.IsHolder(xid) {
+func (co *checkout) acquire(ctx context.Context, xid string) error {
+	if xid != "" && co.pool.source.Watch.IsHolder(xid) {
 		connwait.Start(xid)
 		defer connwait.Stop(xid)
 	}
-	pooled, err := l.pool.inner.Acquire(ctx)
+	pooled, err := co.pool.inner.Acquire(ctx)
 	if err == nil {
-		l.attach(pooled)
+		co.attach(pooled)
 	}
 	return err
 }
 
-func (l *lease) attach(pooled *pgxpool.Conn) {
-	l.pooled, l.conn = pooled, pooled.Conn()
-	data := l.conn.PgConn().CustomData()
-	if l.session, _ = data[sessionKey].(*session); l.session == nil {
-		l.session = &session{prepared: map[string]string{}}
-		data[sessionKey] = l.session
+func (co *checkout) attach(pooled *pgxpool.Conn) {
+	co.pooled, co.conn = pooled, pooled.Conn()
+	data := co.conn.PgConn().CustomData()
+	if co.session, _ = data[sessionKey].(*session); co.session == nil {
+		co.session = &session{prepared: map[string]string{}}
+		data[sessionKey] = co.session
 	}
-	if l.pool.hasAcquireHook {
-		l.session.cache.ForgetPath()
+	if co.pool.hasAcquireHook {
+		co.session.cache.ForgetPath()
 	}
-	l.exec.Swap(&l.session.cache)
+	co.exec.Swap(&co.session.cache)
 }
 
 // detach returns the connection. pgxpool closes one that is inside of a transaction.
-func (l *lease) detach() error {
-	if l.conn != nil {
-		l.exec.Swap(&l.session.cache)
-		l.pooled.Release()
-		l.pooled, l.conn, l.session = nil, nil, nil
+func (co *checkout) detach() error {
+	if co.conn != nil {
+		co.exec.Swap(&co.session.cache)
+		co.pooled.Release()
+		co.pooled, co.conn, co.session = nil, nil, nil
 	}
 	return nil
 }
 
-func (l *lease) Park() bool {
-	stateful := func(r exec.Request) bool { return l.exec.LeavesState(r.SQL) || strings.Contains(r.SQL, "search_path") }
-	return !l.pinned && !slices.ContainsFunc(l.running, stateful) && l.detach() == nil
+func (co *checkout) Park() bool {
+	stateful := func(r exec.Request) bool { return co.exec.LeavesState(r.SQL) || strings.Contains(r.SQL, "search_path") }
+	return !co.pinned && !slices.ContainsFunc(co.running, stateful) && co.detach() == nil
 }
 
 // Unpark shows the pool's hooks the values of the first acquisition, so that they prepare the session alike.
-func (l *lease) Unpark(ctx context.Context, xid string) error {
-	return l.acquire(hookContext{ctx, l.hookValues}, xid)
+func (co *checkout) Unpark(ctx context.Context, xid string) error {
+	return co.acquire(hookContext{ctx, co.hookValues}, xid)
 }
 
 type valuer interface{ Value(key any) any }
@@ -105,21 +105,21 @@ type hookContext struct {
 func (c hookContext) Value(key any) any { return c.values.Value(key) }
 
 // textOf resolves the name of a prepared statement. With ask, it also finds those that hooks have prepared.
-func (l *lease) textOf(ctx context.Context, sql string, ask bool) (string, error) {
-	text, known := l.session.prepared[sql]
+func (co *checkout) textOf(ctx context.Context, sql string, ask bool) (string, error) {
+	text, known := co.session.prepared[sql]
 	if known {
 		return text, nil
 	}
-	if !ask || strings.ContainsAny(sql, " \t\n") || l.conn.PgConn().TxStatus() == 'E' {
+	if !ask || strings.ContainsAny(sql, " \t\n") || co.conn.PgConn().TxStatus() == 'E' {
 		return sql, nil
 	}
 	const query = "SELECT statement FROM pg_catalog.pg_prepared_statements WHERE name = $1 AND NOT from_sql"
-	switch err := l.conn.QueryRow(ctx, query, sql).Scan(&text); {
+	switch err := co.conn.QueryRow(ctx, query, sql).Scan(&text); {
 	case errors.Is(err, pgx.ErrNoRows):
 		return sql, nil
 	case err != nil:
 		return "", err
 	}
-	l.session.prepared[sql] = text
+	co.session.prepared[sql] = text
 	return text, nil
 }
