@@ -20,20 +20,6 @@ import (
 // be ruled out in another process.
 const preventCommitWait = 5 * time.Second
 
-// holdsLocks is Seata's way to say that the caller holds local locks. It is sent only to Qiao's coordinator. On one
-// of Seata 1.8.0 with its file store, a registration that says so and meets a conflict leaves locks behind that
-// nobody holds, on the rows listed after the one in conflict, until the coordinator is restarted
-// (io.seata.server.storage.file.lock.FileLocker).
-const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
-
-// withHoldsLocks adds that hint to a branch's application data, unless the data is the application's own.
-func withHoldsLocks(data string) string {
-	if strings.HasPrefix(data, `{"qiao-`) {
-		return data[:len(data)-1] + "," + holdsLocks[1:]
-	}
-	return cmp.Or(data, holdsLocks)
-}
-
 // branches is the Client as a rm.Coordinator.
 type branches struct{ c *Client }
 
@@ -119,7 +105,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	}
 	if r.HoldsLocks {
 		hinted := message
-		hinted.ApplicationData = withHoldsLocks(r.ApplicationData)
+		hinted.ApplicationData = ext.WithHoldsLocks(r.ApplicationData)
 		question.forQiao = &hinted
 	}
 	answer, err := b.call(ctx, "register branch", question)
@@ -196,7 +182,7 @@ func (b branches) AwaitLocks(ctx context.Context, x string, t protocol.BranchTyp
 func (b branches) AwaitLocksHolding(ctx context.Context, x string, t protocol.BranchType, resourceID, lockKey string, wait time.Duration) error {
 	message := protocol.GlobalLockQuery{XID: x, Type: t, ResourceID: resourceID, LockKey: lockKey}
 	hinted := message
-	hinted.ApplicationData = holdsLocks
+	hinted.ApplicationData = ext.WithHoldsLocks("")
 	return b.checkLocks(ctx, request{message: &message, forQiao: &hinted, xid: x, wait: b.wait(wait)})
 }
 

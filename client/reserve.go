@@ -31,7 +31,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	}
 	message := &protocol.GlobalLockQuery{XID: r.XID, Type: protocol.TypeAT, ResourceID: r.ResourceID, LockKey: r.LockKey}
 	if r.HoldsLocks {
-		message.ApplicationData = holdsLocks
+		message.ApplicationData = ext.WithHoldsLocks("")
 	}
 	question := request{message: message, xid: r.XID, needs: ext.CanReserve}
 	for left := max(r.Wait, 0); ; {

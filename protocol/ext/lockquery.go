@@ -1,6 +1,7 @@
 package ext
 
 import (
+	"cmp"
 	"encoding/json"
 	"strings"
 
@@ -141,9 +142,25 @@ func (e CheckRows) Head() Head { return put(nil, protocol.HeadWait, e.Wait.text(
 // ParseCheckRows decodes h.
 func ParseCheckRows(h Head) CheckRows { return CheckRows{parseMillis(h[protocol.HeadWait])} }
 
-// HoldsLocks reads the hint of a client that keeps local locks while it waits: the holder's rollback may need them
-// (org.apache.seata.server.transaction.at.ATCore).
+// holdsLocks ends the application data of a caller that keeps local locks while it waits: the holder's rollback may
+// need them (org.apache.seata.server.transaction.at.ATCore).
+const holdsLocks = `"` + protocol.DataAutoCommit + `":false}`
+
+// WithHoldsLocks adds that hint to application data, unless the data is the application's own. Send it only to Qiao. On
+// Seata 1.8.0 with its file store, such a registration that meets a conflict leaves locks behind on the rows listed
+// after that one, until the coordinator is restarted (io.seata.server.storage.file.lock.FileLocker).
+func WithHoldsLocks(data string) string {
+	if strings.HasPrefix(data, `{"qiao-`) {
+		return data[:len(data)-1] + "," + holdsLocks
+	}
+	return cmp.Or(data, "{"+holdsLocks)
+}
+
+// HoldsLocks reads the hint. It allocates nothing for what WithHoldsLocks writes.
 func HoldsLocks(applicationData string) bool {
+	if applicationData == "{"+holdsLocks || strings.HasSuffix(applicationData, ","+holdsLocks) {
+		return true
+	}
 	if !strings.Contains(applicationData, protocol.DataAutoCommit) {
 		return false
 	}
