@@ -17,6 +17,7 @@ import (
 var incompatibleChanges = []string{
 	"whole-numbers", "nested-rollback-rules", "null-output", "redirected-post",
 	"one-unavailable-type", "grpc-proxy", "mysql-driver", "parked-counter",
+	"awaited-calls", "try-context", "registered-driver", "wrapped-deadlock", "hidden-cascade",
 }
 
 // expectations is the file releases/COMMIT.yaml.
@@ -26,6 +27,9 @@ type expectations struct {
 	// Reworded has, for each package, old parts of messages and their present wording. They are replaced
 	// in the tests, whose other assertions thus stay in force.
 	Reworded map[string]map[string]string
+	// Shared has the present path of each internal package whose state or types the tests share with the product.
+	// They get the release's own copy of any other, wherever that has moved since.
+	Shared map[string]string
 	// BlackBox has patterns of test files that use their package only from outside, although they are declared in it.
 	BlackBox []string `yaml:"black-box"`
 }

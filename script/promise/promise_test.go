@@ -116,6 +116,7 @@ func inRepository(t *testing.T) {
 	}
 	writeAll(map[string]string{
 		"internal/h/h.go":    `package h; const Fixture = "testdata/fixture"`,
+		"internal/s/s.go":    "package s; var State int",
 		"go.mod":             "module github.com/qiao-tx/qiao\ngo 1.26",
 		"a/a.go":             "package a; const N, hidden, Text = 1, 1, `has come`",
 		"a/inside_test.go":   `package a; import "testing"; func TestInside(*testing.T) { _ = hidden }`,
@@ -124,9 +125,9 @@ func inRepository(t *testing.T) {
 		"c/c_test.go":        `package c_test; import "testing"; func TestImplementation(*testing.T) {}`,
 		"samples/s/s.go":     `package s; import "m/b"; const _ = b.Gone`,
 		"a/testdata/fixture": "",
-		"a/a_test.go": `package a_test; import ("fmt"; "os"; "testing"; "m/a"; "m/internal/h")
+		"a/a_test.go": `package a_test; import ("fmt"; "os"; "testing"; "m/a"; "m/internal/h"; "m/internal/s")
 			func TestFixture(t *testing.T) { if _, err := os.Stat(h.Fixture); err != nil { t.Fatal(err) } }
-			func TestText(t *testing.T) { if a.Text != "has come" { t.Fail() } }
+			func TestText(t *testing.T) { if a.Text != "has come" || s.State != 1 { t.Fail() } }
 			func TestSlow(t *testing.T) { t.Fail() }
 			func Example() { fmt.Println("n is", a.N)
 				// Output: n is 1
@@ -138,14 +139,16 @@ func inRepository(t *testing.T) {
 		require.NoError(t, err)
 	}
 	writeAll(map[string]string{
-		"a/new.go":         "package a; const N, Text = 2, `arrived`",
-		"a/new_test.go":    "the present tests are not compiled",
-		"b/b.go":           "package b",
-		"samples/s/s.go":   "package s",
-		"docs/packages.md": "\n## Supported packages\n`a`, `b`",
+		"a/new.go":              "package a; const N, Text = 2, `arrived`",
+		"a/internal/moved/m.go": "package moved; var State = 1",
+		"a/new_test.go":         "the present tests are not compiled",
+		"b/b.go":                "package b",
+		"samples/s/s.go":        "package s",
+		"docs/packages.md":      "\n## Supported packages\n`a`, `b`",
 
 		"test/upgrade/testdata/releases/v1/offers.txt": "",
 		"script/promise/releases/v1.yaml": `{left-out: [{package: a, tests: [TestSlow], reason: slow}],
+  shared: {internal/s: a/internal/moved},
   reworded: {a: {has come: arrived}},
   differences: [{package: a, tests: [Example], output: n is 2, corrects: N was 1}]}`,
 	})

@@ -44,7 +44,7 @@ func checkOut(ctx context.Context, commit, tree string, packages []string) (*rel
 	if err != nil {
 		return nil, err
 	}
-	files, err := combine(ctx, commit, tree)
+	files, err := combine(ctx, commit, tree, expected.Shared)
 	if err != nil {
 		return nil, err
 	}

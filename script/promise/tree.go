@@ -26,10 +26,18 @@ const (
 	importPrefix    = `"github.com/qiao-tx/qiao/`
 )
 
-var relocate = strings.NewReplacer(
-	importPrefix+internal, importPrefix+releaseInternal,
-	"../"+internal, "../"+releaseInternal,
-)
+// relocation rewrites the paths of internal packages in a release's files. See expectations.Shared.
+func relocation(shared map[string]string) (*strings.Replacer, error) {
+	var pairs []string
+	for was, now := range shared {
+		if _, err := os.Stat(now); err != nil {
+			return nil, fmt.Errorf("give the present path of %s under the key shared: %w", was, err)
+		}
+		pairs = append(pairs, importPrefix+was+`"`, path.Base(was)+" "+importPrefix+now+`"`)
+	}
+	return strings.NewReplacer(append(pairs,
+		importPrefix+internal, importPrefix+releaseInternal, "../"+internal, "../"+releaseInternal)...), nil
+}
 
 //go:embed testdata/qiao.go
 var forwarder string
@@ -51,7 +59,11 @@ func presentProgram() (string, error) { return filepath.Abs(".cache/promise/qiao
 
 // combine writes the working tree's code and the release's tests and samples to tree.
 // It returns the names of the release's files.
-func combine(ctx context.Context, commit, tree string) (names []string, err error) {
+func combine(ctx context.Context, commit, tree string, shared map[string]string) (names []string, err error) {
+	relocate, err := relocation(shared)
+	if err != nil {
+		return nil, err
+	}
 	qiao, err := presentProgram()
 	program := fmt.Appendf(nil, "%s\nconst presentProgram = %q\n", forwarder, qiao)
 	if err := errors.Join(err, copyPresent(ctx, tree), write(tree, "cmd/qiao/main.go", program)); err != nil {
