@@ -86,10 +86,20 @@ type hybridConn struct {
 	// is; inTx tells that one under AT is.
 	branch wrap.Conn
 	inTx   bool
-	// joinable is the open local transaction while its first statement can still choose the mode; opts are its options.
+	// joinable is the open local transaction while its first statement can still choose the mode.
+	// opts and lifetime are the arguments of its BeginTx.
 	joinable *watchedTx
 	opts     driver.TxOptions
+	lifetime context.Context
 }
+
+// withValuesOf is a context with the values of another.
+type withValuesOf struct {
+	context.Context
+	values context.Context
+}
+
+func (c withValuesOf) Value(key any) any { return c.values.Value(key) }
 
 // needsXA reports whether work must run on an XA connection.
 func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
@@ -103,7 +113,7 @@ func (c *hybridConn) join(ctx context.Context) error {
 		return nil
 	}
 	c.inTx = false
-	branch, err := c.BeginTx(context.WithoutCancel(ctx), c.opts) // ctx may end before the commit
+	branch, err := c.BeginTx(withValuesOf{c.lifetime, context.WithoutCancel(ctx)}, c.opts) // ctx may end before the commit
 	if err != nil {
 		c.inTx, c.joinable = true, tx
 		return err
@@ -151,7 +161,7 @@ func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	}
 	watched := &watchedTx{tx, func() error { c.branch, c.inTx, c.joinable = nil, false, nil; return done() }}
 	if xid.Owner(ctx) == "" {
-		c.joinable, c.opts = watched, opts
+		c.joinable, c.opts, c.lifetime = watched, opts, ctx
 	}
 	return watched, nil
 }

@@ -122,6 +122,10 @@ type Config struct {
 	// and so of what the coordinator stores. Set it in all services on the database or in none.
 	SeataGo bool
 
+	// BareDriver makes DB.Driver return the driver that was given to Register, for type switches. Pools that are built on
+	// that driver, as by otelsql.Open, do not take part in global transactions.
+	BareDriver bool
+
 	// Mode is AT by default. The fields below say which mode reads them; a database
 	// may be opened in both modes.
 	Mode Mode
@@ -159,6 +163,10 @@ type Config struct {
 	// TrustedTriggers names triggers whose effects outside of their row a rollback need not undo, such as those that
 	// write an audit trail: "trigger", "table.trigger" or "table.*", separated by commas. A rollback fires them too.
 	TrustedTriggers string
+
+	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
+	// then do not match rm.ErrLockConflict.
+	BareDeadlockErrors bool
 
 	// MaxConns limits the connections that run the application's statements. Use it in place of SetMaxOpenConns: an
 	// autocommit statement, or the first of a local transaction, then holds no connection while it waits for rows. AT's
@@ -312,6 +320,7 @@ func (cfg Config) forAT(c rm.Coordinator) at.Config {
 		LockPoll: cfg.LockPoll, BusyWait: cfg.BusyWait, Log: cfg.Log, JavaZone: cfg.JavaZone, JavaPackage: cfg.JavaPackage,
 		SeataGo: cfg.SeataGo, GlobalLocks: cfg.GlobalLocks, MaxConns: cfg.MaxConns, Counters: cfg.Counters,
 		UndoCompressor: cfg.UndoCompressor, UndoThreshold: cfg.UndoThreshold, TrustedTriggers: cfg.TrustedTriggers,
+		BareDeadlockErrors: cfg.BareDeadlockErrors,
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -82,4 +83,19 @@ func changesRows(s *shop, direct *sql.DB, xa bool) {
 	}
 	all.Wait()
 	require.Eventually(s, func() bool { return rows() == "1:11 3:31 4:40 5:50 6:60 7:71 11:2 12:2 13:2 14:2 15:2 16:2 17:2 18:2" }, patience, 5e6)
+}
+
+// The transaction has the pooler's only session, so a side connection would wait for it.
+func TestTheOnlySessionOfPgBouncer(t *testing.T) {
+	server := testenv.PostgreSQL(t)
+	admin := withStock(t, "pgx", server)
+	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	for _, level := range []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelSerializable} {
+		ctx, end := s.begin()
+		ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
+		defer cancel()
+		require.NoError(t, s.explicit(&sql.TxOptions{Isolation: level}, hotStock, takeHot, "DELETE FROM stock WHERE id = 2")(ctx))
+		end(false)
+		assert.Equal(t, 200, admin.number("SELECT SUM(n) FROM stock"))
+	}
 }

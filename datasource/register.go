@@ -60,7 +60,11 @@ func (d *registeredDriver) acquire(dsn string) (*sharedConnector, error) {
 		}
 	}
 	s.users++
-	return &sharedConnector{Connector: s.connector, driver: d, source: s, release: sync.OnceValue(s.release)}, nil
+	c := &sharedConnector{Connector: s.connector, driver: d, source: s, release: sync.OnceValue(s.release)}
+	if d.cfg.BareDriver {
+		c.driver = d.driver
+	}
+	return c, nil
 }
 
 func (s *source) release() error {

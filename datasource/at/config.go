@@ -52,6 +52,10 @@ type Config struct {
 	// write an audit trail: "trigger", "table.trigger" or "table.*", separated by commas. A rollback fires them too.
 	TrustedTriggers string
 
+	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
+	// then do not match rm.ErrLockConflict.
+	BareDeadlockErrors bool
+
 	// MaxConns limits the connections that run the application's statements; see datasource.Config. Zero: no limit.
 	MaxConns int
 

@@ -92,13 +92,14 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
 		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
+		BareDeadlockErrors: cfg.BareDeadlockErrors,
 		// It is not synced: a migration that other nodes have committed may wait for the transaction that asks.
 		Side: sidepool.New(inner, d, sidepool.Options{BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
 	}
 	if c, ok := inner.(interface{ CountsFound() bool }); ok {
 		source.DSNCountsFound = c.CountsFound
 	}
-	pool := sidepool.New(inner, d, sidepool.Options{Synced: true, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
+	pool := sidepool.New(inner, d, sidepool.Options{Synced: true, Displaces: source.Side, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
 	return &Resource{cfg: cfg, source: source, connector: inner, pool: pool}
 }
 

@@ -1,6 +1,7 @@
 package at_test
 
 import (
+	"database/sql/driver"
 	"strings"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
@@ -100,4 +102,48 @@ func TestTriggersThatSkipRowsChangeKeysOrRunLate(t *testing.T) {
 		require.Equal(t, before, e.dump("SELECT * FROM acct ORDER BY id"), c)
 		e.run("DROP FUNCTION f CASCADE")
 	}
+}
+
+// MySQL counts the rows of its internal temporary tables as written.
+func TestHiddenTriggersThatOnlyRead(t *testing.T) {
+	const body = " ON acct FOR EACH ROW SET @groups = (SELECT SUM(c) FROM (SELECT n, COUNT(*) AS c FROM tally GROUP BY n) AS g)"
+	e := withHiddenTriggers(t, "INSERT INTO tally VALUES (2, 0), (3, 1), (4, 1)",
+		"CREATE TRIGGER i BEFORE INSERT"+body, "CREATE TRIGGER u BEFORE UPDATE"+body, "CREATE TRIGGER d BEFORE DELETE"+body)
+	before := e.dump("SELECT * FROM acct")
+	ctx, x := e.global()
+	for _, statement := range []string{
+		creditAcct, openAcct, closeAcct, openAcct + " ON DUPLICATE KEY UPDATE n = 1",
+		"UPDATE acct SET n = (SELECT COUNT(*) FROM (SELECT DISTINCT n FROM tally) AS d)",
+	} {
+		e.exec(ctx, statement)
+	}
+	e.tc.rollback(x)
+	assert.Equal(t, before, e.dump("SELECT * FROM acct"))
+}
+
+func TestAHiddenTriggerThatWritesOnlyInTheUndo(t *testing.T) {
+	e := withHiddenTriggers(t, "CREATE TRIGGER d AFTER DELETE ON acct FOR EACH ROW UPDATE tally SET n = n + 1")
+	ctx, _ := e.global()
+	_, err := e.db.ExecContext(ctx, openAcct)
+	assert.ErrorIs(t, err, sqlparse.ErrUnsupported)
+}
+
+func TestATrustedHiddenCascade(t *testing.T) {
+	e := onMariaDB(t, settings{}, append(triggered, "CREATE TABLE unseen (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES acct (id) ON DELETE CASCADE)"))
+	user := e.user("GRANT ALL ON undo_log TO USER", "GRANT ALL ON acct TO USER")
+	e = e.again(settings{config: func(c *at.Config) { c.TrustedTriggers = "acct.*" }, wrap: func(driver.Connector) driver.Connector { return user }})
+	ctx, x := e.global()
+	e.exec(ctx, closeAcct)
+	e.tc.rollback(x)
+	assert.Equal(t, "2\n", e.dump("SELECT COUNT(*) FROM acct"))
+}
+
+func TestAHiddenCatalogueOfForeignTables(t *testing.T) {
+	e := onPostgres(t, settings{}, "REVOKE SELECT ON pg_foreign_table FROM PUBLIC",
+		"CREATE TABLE acct (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id)", "CREATE TABLE rest PARTITION OF acct DEFAULT",
+	).as("GRANT ALL ON acct, rest, undo_log TO USER", "GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO USER")
+	ctx, x := e.global()
+	e.exec(ctx, openAcct)
+	e.tc.rollback(x)
+	assert.Empty(t, e.dump("SELECT id FROM acct"))
 }

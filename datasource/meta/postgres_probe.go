@@ -36,7 +36,7 @@ var postgresParts = []struct{ when, sign string }{
 		`pg_type AS x WHERE oid = ANY (ARRAY(SELECT atttypid FROM pg_catalog.pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384)))`},
 	{"c.relispartition", postgresVersions + `pg_class AS x WHERE oid = pg_catalog.pg_partition_root(c.oid))`},
 	{"c.relhassubclass AND c.relkind <> 'p'", postgresVersions + `pg_inherits AS x WHERE inhparent = c.oid)`},
-	{"c.relkind = 'p'", `ARRAY(SELECT ftrelid FROM pg_catalog.pg_foreign_table WHERE ftrelid = ` + postgresTree + `),
+	{"c.relkind = 'p'", `ARRAY(SELECT x.oid FROM pg_catalog.pg_class AS x WHERE x.relkind = 'f' AND x.oid = ` + postgresTree + `),
 		ARRAY(SELECT ARRAY[x.xmin, x.xmax, (SELECT f.xmin FROM pg_catalog.pg_proc AS f WHERE f.oid = tgfoid)]
 		FROM pg_catalog.pg_trigger AS x WHERE NOT tgisinternal AND tgrelid = ` + postgresTree + `)`},
 }

@@ -80,11 +80,13 @@ func (o *atGuard) check(ctx context.Context, t *localTx) error {
 		return nil
 	}
 	r := t.conn.res
-	var tables []string
-	err := r.borrow(ctx, func(other querier) (err error) {
-		tables, err = r.db.touched(ctx, other, *t.conn.at)
-		return err
-	})
+	tables, altered, err := r.db.touched(ctx, t.conn.session, *t.conn.at)
+	if err != nil || altered { // only then does it need a second connection
+		err = r.borrow(ctx, func(other querier) (err error) {
+			tables, _, err = r.db.touched(ctx, other, *t.conn.at)
+			return err
+		})
+	}
 	if err != nil {
 		return fmt.Errorf("%w: list the tables of its transaction: %w", ErrNotIsolated, err)
 	}
@@ -112,21 +114,23 @@ func (d *postgresDatabase) touches(context.Context, querier, string) ([]string, 
 // touched: reading alone takes ACCESS SHARE. Foreign keys lock rows of the tables that they
 // refer to. AT may lock the rows of a partition under the name of the table above it. Another
 // session sees tables that the transaction has dropped or renamed as AT knows them.
-func (d *postgresDatabase) touched(ctx context.Context, other querier, p sessionID) ([]string, error) {
-	rows, err := other.query(ctx, "SELECT c.relname FROM pg_locks l "+
-		"CROSS JOIN LATERAL (SELECT l.relation AS id UNION SELECT relid FROM pg_partition_ancestors(l.relation)) t JOIN pg_class c ON c.oid = t.id "+
+func (d *postgresDatabase) touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error) {
+	rows, err := s.query(ctx, "SELECT COALESCE(c.relname, ''), (c.oid IS NULL OR c.xmax <> '0' OR l.mode = 'AccessExclusiveLock')::text FROM pg_locks l "+
+		"CROSS JOIN LATERAL (SELECT l.relation AS id UNION SELECT relid FROM pg_partition_ancestors(l.relation)) t LEFT JOIN pg_class c ON c.oid = t.id "+
 		"WHERE l.pid = "+strconv.FormatInt(p.Session, 10)+" AND l.locktype = 'relation' AND l.mode <> 'AccessShareLock' "+
 		"AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database()) "+
-		"AND c.relkind IN ('r', 'p') AND c.relnamespace <> 'pg_catalog'::regnamespace")
-	tables := make([]string, len(rows))
-	for i, row := range rows {
-		tables[i] = text(row[0])
+		"AND (c.oid IS NULL OR c.relkind IN ('r', 'p') AND c.relnamespace <> 'pg_catalog'::regnamespace)")
+	for _, row := range rows {
+		if name := text(row[0]); name != "" {
+			tables = append(tables, name)
+		}
+		altered = altered || text(row[1]) == "true"
 	}
-	return tables, err
+	return tables, altered, err
 }
 
-func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, error) {
-	return nil, nil
+func (d *mysqlDatabase) touched(context.Context, querier, sessionID) ([]string, bool, error) {
+	return nil, false, nil
 }
 
 // touches lists the tables that a statement names, and those that change with them by

@@ -87,8 +87,8 @@ type database interface {
 	// runs on s. The error is ErrNotIsolated if they are unknown.
 	touches(ctx context.Context, s querier, query string) ([]string, error)
 	// touched lists the tables in which the transaction of the given session has done so, as far as the database
-	// shows that to another session.
-	touched(ctx context.Context, other querier, p sessionID) ([]string, error)
+	// shows that. altered means that DDL may have changed one, so that only another session knows its committed name.
+	touched(ctx context.Context, s querier, p sessionID) (tables []string, altered bool, err error)
 	// explain says more about an error that the database gave for a statement
 	// because of XA.
 	explain(error) error

@@ -1,6 +1,7 @@
 package inflight
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -37,6 +38,8 @@ type Op struct {
 	what    string
 	write   bool
 	awaited bool
+	// lifetime is the context of AbortsWith, or nil.
+	lifetime context.Context
 }
 
 // Open starts tracking transaction xid, until Close.
@@ -82,6 +85,16 @@ func (g *Group) start(what string, write bool) (*Op, error) {
 	op := &Op{group: g, what: what, write: write, awaited: g.waiting}
 	g.ops[op] = struct{}{}
 	return op, nil
+}
+
+// AbortsWith declares that the operation is rolled back in the background when ctx ends, as database/sql does with a
+// transaction. It counts as having failed at that moment, however long the rollback takes. A later call replaces ctx.
+func (op *Op) AbortsWith(ctx context.Context) {
+	if op != nil {
+		op.group.mu.Lock()
+		defer op.group.mu.Unlock()
+		op.lifetime = ctx
+	}
 }
 
 // Done ends the operation; err is non-nil if it failed, was rolled back or is in doubt. Only the first call counts.

@@ -42,6 +42,11 @@ func ReadOnly(err error) bool {
 	return class{mysql: []uint16{1290, 1792, 1836}, states: []string{"25006"}}.has(err)
 }
 
+// TooManyConnections reports whether err refuses a connection because the server or the user has too many.
+func TooManyConnections(err error) bool {
+	return class{mysql: []uint16{1040, 1203, 1226}, states: []string{"53300"}}.has(err)
+}
+
 // BadValue reports whether err refuses a value that is too long, outside the character set, or against a CHECK or
 // NOT NULL constraint. A retry does not help.
 func BadValue(err error) bool {

@@ -52,6 +52,8 @@ type Capabilities struct {
 	ReplaceDefaultsNull bool
 	// ReplaceKeepsReferences means that REPLACE does not delete the rows that refer to a replaced row.
 	ReplaceKeepsReferences bool
+	// CountsCascades means that a WriteCounter includes the rows that foreign keys change.
+	CountsCascades bool
 
 	// TransactionalDDL means that DDL does not commit the open transaction.
 	TransactionalDDL bool
@@ -128,7 +130,13 @@ type WriteCounter interface {
 }
 
 // Writes counts rows and the statements that write them, including those of triggers.
-type Writes struct{ Rows, Statements int }
+// Inserted is a part of Rows. MySQL includes the rows of its internal temporary tables, as for GROUP BY.
+type Writes struct{ Rows, Inserted, Statements int }
+
+// Plus returns w with n times other added.
+func (w Writes) Plus(n int, other Writes) Writes {
+	return Writes{w.Rows + n*other.Rows, w.Inserted + n*other.Inserted, w.Statements + n*other.Statements}
+}
 
 // SessionSwitcher is a database in which a session's role and settings decide what a statement sees and does. A path
 // is a result of Settings.SearchPath.

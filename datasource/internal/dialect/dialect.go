@@ -87,7 +87,7 @@ type Catalog interface {
 	Function(ctx context.Context, q meta.Queryer, scratch Scratch, call sqlparse.Call) (Function, error)
 }
 
-// Scratch runs work on a connection that is closed afterwards.
+// Scratch runs work in a transaction on another connection.
 type Scratch func(ctx context.Context, work func(Session) error) error
 
 // Function is what the stored functions of a name do.

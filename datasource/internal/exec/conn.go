@@ -95,12 +95,15 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch)
 	defer func() { result.Statement = r.Parsed }()
 	defer c.doubtSession(r.Parsed)
 	args, err := c.positional(ctx, r)
+	var unproven error
 	if err == nil {
-		err = c.checkCalls(ctx, scope, r.Parsed)
+		unproven, err = c.checkCalls(ctx, scope, r.Parsed)
 	}
 	switch {
 	case err != nil:
 		return result, err
+	case unproven != nil:
+		return c.executeWatched(ctx, scope, r, args, unproven)
 	case c.tx != nil:
 		return c.tx.execute(ctx, r, args, reads)
 	case r.Parsed.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
@@ -124,6 +127,7 @@ func (c *Conn) track(xid string) (op *inflight.Op, err error) {
 		op, err = inflight.StartWrite(xid, "a statement on "+protocol.HideCredentials(c.source.ResourceID))
 	} else if c.tx.op == nil {
 		c.tx.op, err = inflight.StartWrite(xid, "a local transaction on "+protocol.HideCredentials(c.source.ResourceID))
+		c.tx.op.AbortsWith(c.tx.lifetime)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, xid, err)

@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
@@ -21,7 +22,7 @@ func checkUpdateCount(ctx context.Context, s *step, b before, after image.Image,
 		return err
 	}
 	found, err := countsFound(ctx, s.tx.conn.source)
-	if s.dialect.Classify(err).Is(dialect.StatementOnly) {
+	if trialImpossible(s.dialect, err) {
 		found, err = probeCounting(ctx, s, b.Table, after)
 	}
 	if err != nil || found {
@@ -39,7 +40,7 @@ func countsFound(ctx context.Context, source *Source) (bool, error) {
 	found, err := source.UndoLog.CountsFound(ctx, source.Side)
 	switch class := source.Dialect.Classify(err); {
 	case err == nil:
-	case !class.Is(dialect.StatementOnly) || source.DSNCountsFound == nil:
+	case !trialImpossible(source.Dialect, err) || source.DSNCountsFound == nil:
 		return false, err
 	case class.Is(dialect.Denied):
 		found = source.DSNCountsFound()
@@ -48,6 +49,11 @@ func countsFound(ctx context.Context, source *Source) (bool, error) {
 	}
 	source.countsFound.Store(&found)
 	return found, nil
+}
+
+// trialImpossible reports whether countsFound has failed for lack of a privilege or a connection.
+func trialImpossible(d dialect.Dialect, err error) bool {
+	return isAny(err, sidepool.ErrUnavailable) || d.Classify(err).Is(dialect.StatementOnly)
 }
 
 // probeCounting tries it on one of the updated rows. Triggers may falsify the answer, so it is not cached.

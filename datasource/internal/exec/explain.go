@@ -59,7 +59,8 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	}
 	scope := Scope{XID: "explain"}
 	s := newStep(&Tx{conn: c, scope: scope, implicit: true, journal: journal{source: c.source}}, Request{Parsed: st}, args, Discard)
-	if err := cmp.Or(c.checkCalls(ctx, scope, st), s.makePlan(ctx)); err != nil {
+	unproven, refusal := c.checkCalls(ctx, scope, st)
+	if err := cmp.Or(refusal, unproven, s.makePlan(ctx)); err != nil {
 		return e, err
 	}
 	if locks := c.source.EmptyLocks; len(s.Targets) > 0 && locks.Add(s.Targets[0].Table, s.KnownRows()) == nil {

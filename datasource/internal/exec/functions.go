@@ -1,7 +1,9 @@
 package exec
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -42,7 +45,7 @@ func (f *functionCache) find(ctx context.Context, c *Conn, call sqlparse.Call) (
 	if found && time.Since(cached.readAt) < functionTTL {
 		return cached.Function, nil
 	}
-	read, err := c.dialect.Function(ctx, catalog{c}, c.source.Side.Scratch, call)
+	read, err := c.dialect.Function(ctx, catalog{c}, c.source.Side.Try, call)
 	if err != nil {
 		return read, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}
@@ -56,23 +59,27 @@ func (f *functionCache) find(ctx context.Context, c *Conn, call sqlparse.Call) (
 }
 
 // checkCalls refuses functions that report on the previous statement, and those that change rows, even indirectly.
-func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Statement) error {
+// If it lacks a connection to find that out, unproven is the refusal in case the statement shows that they do.
+func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Statement) (unproven, err error) {
 	if c.tx != nil && c.tx.rollbackOnly != nil {
-		return nil
+		return nil, nil
 	}
 	for _, call := range st.Calls {
 		if instead := c.dialect.LastStatementFunction(strings.ToLower(call.Name), c.tx == nil && !scope.LocksOnly); instead != "" {
-			return sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
+			return nil, sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
 		}
 	}
 	for i, calls := 0, st.Calls; i < len(calls); i++ {
 		f, err := c.source.functions.find(ctx, c, calls[i])
-		if err != nil {
-			return err
+		if err != nil && !errors.Is(err, sidepool.ErrUnavailable) {
+			return nil, err
+		}
+		if f.Writes || err != nil {
+			unproven = sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
+				"run its statements one by one, or, "+f.Remedy)
 		}
 		if f.Writes {
-			return sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
-				"run its statements one by one, or, "+f.Remedy)
+			return nil, unproven
 		}
 		c.state.callsSet = c.state.callsSet || f.Sets
 		for _, inner := range f.Calls {
@@ -81,5 +88,27 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 			}
 		}
 	}
-	return nil
+	return unproven, nil
+}
+
+// executeWatched runs a statement, and makes its transaction rollback-only with refusal if a function has written.
+func (c *Conn) executeWatched(ctx context.Context, scope Scope, r Request, args []any, refusal error) (result Result, err error) {
+	watched := func(tx *Tx) error {
+		var failure error // an image may have called the function before that
+		written, err := c.session.countWrites(ctx, func() error {
+			result, failure = tx.execute(ctx, r, args, Buffer)
+			return nil
+		})
+		if err == nil && written.Statements > 0 {
+			err = refusal
+		}
+		tx.fail(err, true)
+		return cmp.Or(failure, err)
+	}
+	if c.tx != nil {
+		err = watched(c.tx)
+	} else {
+		err = c.autocommit(ctx, scope, watched)
+	}
+	return result, err
 }

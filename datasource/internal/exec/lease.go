@@ -68,7 +68,7 @@ func (s *Source) leaseIfBusy(table *schema.Table) {
 		ctx, cancel := context.WithTimeout(context.Background(), peekWait)
 		defer cancel()
 		over := time.After(leaseTerm)
-		err := s.Side.InTransaction(ctx, func(side dialect.Session) error {
+		err := s.Side.Try(ctx, func(side dialect.Session) error {
 			return s.Dialect.Tables().HoldTables(ctx, side, busy, func() { <-over })
 		})
 		s.lease.end(err, time.Now())

@@ -18,8 +18,9 @@ func lockingRead(ctx context.Context, s *step) (Result, error) {
 	for i := 0; i < len(locked) && err == nil; i++ {
 		err = locks.Add(s.Targets[i].Table, locked[i])
 	}
+	s.lockedByRead = s.lockKey(&locks)
 	if err == nil {
-		err = s.tx.locker.claim(ctx, s.lockKey(&locks))
+		err = s.tx.locker.claim(ctx, s.lockedByRead)
 	}
 	if err == nil && !locks.Empty() {
 		err = s.tx.locker.awaitFree(ctx, locks.String())

@@ -24,8 +24,9 @@ type locker struct {
 	owner string
 	// key names the local transaction to the coordinator.
 	key string
-	// reserved is the set of lock keys whose turn it has.
+	// reserved is the set of lock keys whose turn it has under that name, and grants lists its turns under all names.
 	reserved map[lockKey]bool
+	grants   []grant
 	// queues means that the current statement takes its turn, for which it waits until deadline.
 	queues   bool
 	deadline time.Time
@@ -114,8 +115,14 @@ func (deadlockVictim) Is(target error) bool {
 
 // markDeadlock lets callers retry a deadlock in the database as they do one of global locks.
 func (c *Conn) markDeadlock(err error) error {
-	if err != nil && c.dialect.Classify(err).Is(dialect.Victim) {
+	if err == nil || !c.dialect.Classify(err).Is(dialect.Victim) {
+		return err
+	}
+	if !c.source.BareDeadlockErrors {
 		return deadlockVictim{err}
+	}
+	for c.dialect.Classify(errors.Unwrap(err)).Is(dialect.Victim) {
+		err = errors.Unwrap(err)
 	}
 	return err
 }

@@ -82,11 +82,18 @@ func readUnlocked(ctx context.Context, s *step, query dialect.Statement) (rows [
 		return s.session.Query(ctx, query.SQL, query.Args...)
 	}
 	// In the transaction, the read would start the snapshot before the wait, and updates would get lost.
-	ctx, cancel := context.WithTimeout(ctx, peekWait)
+	pool := s.tx.conn.source.Side
+	if pool.Suspended() {
+		return nil, nil
+	}
+	brief, cancel := context.WithTimeout(ctx, peekWait)
 	defer cancel()
-	_ = s.tx.conn.source.Side.Do(ctx, func(side *sidepool.Session) (err error) {
-		rows, err = side.Query(ctx, lockClause.ReplaceAllString(query.SQL, ""), query.Args...)
+	err = pool.Do(brief, func(side *sidepool.Session) (err error) { // a transaction would add two round trips
+		rows, err = side.Query(brief, lockClause.ReplaceAllString(query.SQL, ""), query.Args...)
 		return err
 	})
+	if err != nil { // suspends the pool if it lacks sessions
+		_ = pool.Try(ctx, func(dialect.Session) error { return nil })
+	}
 	return rows, nil
 }

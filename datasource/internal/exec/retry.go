@@ -31,13 +31,15 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		t.unverify()
 	}
 	t.locker.startStatement(r.Parsed)
+	granted := len(t.locker.grants)
 	for replans, reloaded := 0, 0; ; {
 		s := newStep(t, r, args, reads)
 		result, err := s.execute(ctx)
 		t.conn.session.checks = nil
 		if err == nil {
+			t.locker.releaseUnmatched(ctx, s, granted)
 			if r.Parsed.Savepoint.Verb != 0 {
-				t.savepoint(r.Parsed.Savepoint)
+				t.savepoint(ctx, r.Parsed.Savepoint)
 			}
 			return result, nil
 		}

@@ -25,6 +25,7 @@ func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 		if rows, err := (outside{c.source}).Query(ctx, query, args...); err == nil { // the server may allow no further connection
 			return rows, nil
 		}
+		c.tx.readCatalog = true
 	}
 	return c.session.Query(ctx, query, args...)
 }
@@ -33,7 +34,7 @@ func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 type outside struct{ source *Source }
 
 func (q outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
-	err = q.source.Side.InTransaction(ctx, func(s dialect.Session) (err error) {
+	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
 		rows, err = s.Query(ctx, query, args...)
 		return err
 	})

@@ -3,6 +3,7 @@ package exec
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -19,6 +20,8 @@ type session struct {
 	// beginDue means that the server is not known to have begun the transaction, and beginSent that it may have.
 	beginDue, beginSent bool
 	checks              []schemaCheck
+	// writes counts the statements that AT has sent to change rows.
+	writes int
 }
 
 // schemaCheck asks whether a cached table is still as the database has it.
@@ -45,6 +48,9 @@ func (s *session) Query(ctx context.Context, query string, args ...any) ([][]any
 func (s *session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
 	if err := s.flush(ctx); err != nil {
 		return 0, err
+	}
+	if verb, _, _ := strings.Cut(query, " "); verb == "INSERT" || verb == "UPDATE" || verb == "DELETE" { // as AT spells them
+		s.writes++
 	}
 	return s.driver.Exec(ctx, query, args...)
 }

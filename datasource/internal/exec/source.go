@@ -30,7 +30,7 @@ type Source struct {
 	// BranchData is the application data of its branches.
 	BranchData string
 
-	GlobalLocks bool
+	GlobalLocks, BareDeadlockErrors bool
 	// EmptyLocks has the settings by which lock keys are written.
 	EmptyLocks image.Locks
 	// QueueWait is how long a statement of an explicit transaction queues for its rows.

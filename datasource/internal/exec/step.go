@@ -30,11 +30,11 @@ type step struct {
 	refusedByCache bool
 	// changed means that the application's statement has run. Any error from then on leaves changes without images.
 	changed bool
-	// written is the server's count of the rows that it has written, if countsWrites.
-	written      int
+	// lockedByRead names the rows of a locking read.
+	lockedByRead lockKey
+	// written is what the server has counted for it, if countsWrites.
+	written      dialect.Writes
 	countsWrites bool
-	// nestedWrites means that a trigger has run a statement that writes.
-	nestedWrites bool
 }
 
 func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
@@ -50,6 +50,12 @@ func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
 func (s *step) execute(ctx context.Context) (result Result, err error) {
 	if err := s.makePlan(ctx); err != nil {
 		return result, err
+	}
+	if t := s.tx; t.readCatalog && t.restartable() && !t.single { // the snapshot must not precede the wait for rows
+		t.readCatalog = false
+		if err := t.restart(func() error { return nil }); err != nil {
+			return result, err
+		}
 	}
 	s.journal.debits = s.isDebit(ctx)
 	writes := s.Strategy != plan.Direct && plan.Writes(s.Statement)
@@ -175,11 +181,13 @@ type outcome struct {
 func (s *step) send(ctx context.Context, cmd Command) (outcome, error) {
 	var result Result
 	written, err := s.counting(ctx, func() (err error) {
+		if plan.Writes(s.Statement) {
+			s.session.writes++
+		}
 		result, err = s.session.run(ctx, cmd)
 		return err
 	})
-	s.nestedWrites = s.nestedWrites || written.Statements > 1
-	if s.written += written.Rows; err != nil {
+	if s.written = s.written.Plus(1, written); err != nil {
 		return outcome{}, err
 	}
 	if s.changed = plan.Writes(s.Statement); s.changed && !s.Statement.Returns {

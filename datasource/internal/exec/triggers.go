@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
@@ -82,7 +83,7 @@ func tryUndo(ctx context.Context, s *step) error {
 			return cmp.Or(failure, err)
 		}
 	}
-	if all, _ := recentRows(s); failure == nil && written.Rows > all+probed {
+	if all, _ := recentRows(s); failure == nil && written.Statements > 0 && written.Rows > all+probed {
 		return hiddenWrites(s)
 	} else if failure == nil {
 		return nil
@@ -133,20 +134,34 @@ func tryAsOwnRole(ctx context.Context, s *step) error {
 
 // counting returns what the server has written during work, if the statement may fire hidden triggers.
 func (s *step) counting(ctx context.Context, work func() error) (dialect.Writes, error) {
-	counter, counts := s.dialect.(dialect.WriteCounter)
-	if !s.countsWrites || !counts {
+	if !s.countsWrites {
 		return dialect.Writes{}, work()
 	}
-	before, err := counter.Written(ctx, s.session)
+	return s.session.countWrites(ctx, func() error {
+		err := work()
+		s.changed = s.changed || err == nil
+		return err
+	})
+}
+
+// countWrites returns the rows that the server has written during work, and the statements that triggers and functions
+// have run for that.
+func (s *session) countWrites(ctx context.Context, work func() error) (dialect.Writes, error) {
+	counter, counts := s.conn.dialect.(dialect.WriteCounter)
+	if !counts {
+		return dialect.Writes{}, work()
+	}
+	before, err := counter.Written(ctx, s)
+	before.Statements -= s.writes
 	if err == nil {
 		err = work()
 	}
 	if err != nil {
 		return dialect.Writes{}, err
 	}
-	s.changed = true
-	after, err := counter.Written(ctx, s.session)
-	return dialect.Writes{Rows: after.Rows - before.Rows, Statements: after.Statements - before.Statements}, err
+	after, err := counter.Written(ctx, s)
+	after.Statements -= s.writes
+	return after.Plus(-1, before), err
 }
 
 // recentRows counts the rows in the statement's images, and those of them that existed before.
@@ -157,12 +172,14 @@ func recentRows(s *step) (all, existing int) {
 	return all, existing
 }
 
+// checkHiddenWrites blames surplus rows on a trigger only if one has run a statement that writes, and on a foreign key
+// only if one can have acted. Otherwise they are those of temporary tables.
 func checkHiddenWrites(s *step) error {
-	due, existing := recentRows(s)
-	if st := s.Targets[0].Statement; st.Conflict != 0 { // an attempt to insert counts too
-		due = len(st.Rows) + existing
-	}
-	if s.written > due || s.nestedWrites && s.written > surelyWritten(s) {
+	_, existing := recentRows(s)
+	cascades := s.caps.CountsCascades && existing > 0 && slices.ContainsFunc(s.Targets, func(t plan.Target) bool {
+		return meta.NeedOf(t.Table, t.Updated() == nil, t.Updated()) == meta.NeedReferences
+	})
+	if w := s.written; w.Statements > 0 && w.Rows > surelyWritten(s) || cascades && w.Rows-w.Inserted > existing {
 		return hiddenWrites(s)
 	}
 	return nil

@@ -56,6 +56,7 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 		l.reserved = map[lockKey]bool{}
 	}
 	if l.reserved[keys] = err == nil; err == nil {
+		l.grants = append(l.grants, grant{l.key, keys, len(l.tx.journal.savepoints)})
 		l.source.Watch.Hold(l.tx.scope.XID, keys.text)
 	}
 	return err
@@ -118,13 +119,4 @@ func (l *locker) claim(ctx context.Context, keys lockKey) error {
 	}
 	l.queues = err == nil
 	return nil
-}
-
-// release ends the reservations of a transaction that has not become a branch.
-func (l *locker) release() {
-	if l.reserved != nil {
-		l.source.Coordinator.(rm.LockReserver).ReleaseLocks(context.Background(),
-			rm.Reservation{XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, Holder: l.key})
-		l.reserved, l.key = nil, "" // so that the release cannot overtake a later reservation
-	}
 }

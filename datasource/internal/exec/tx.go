@@ -25,9 +25,9 @@ type Tx struct {
 	conn    *Conn
 	scope   Scope
 	options TxOptions
-	// inner is the database's transaction. reopen begins it with the context that the application gave for it.
-	inner  DriverTx
-	reopen func() error
+	// inner is the database's transaction, and lifetime the context that the application gave for it.
+	inner    DriverTx
+	lifetime context.Context
 
 	// implicit means that AT has begun it for an autocommit call, and single that the call is one statement.
 	implicit, single bool
@@ -35,6 +35,8 @@ type Tx struct {
 	joinable bool
 	// used means that it has run a statement of the application, or depends on one before it.
 	used bool
+	// readCatalog means that AT may have started its snapshot, for lack of another connection.
+	readCatalog bool
 	// op is what the global commit waits for.
 	op *inflight.Op
 
@@ -63,7 +65,7 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 }
 
 func (c *Conn) begin(ctx context.Context, t *Tx) error {
-	t.conn, t.reopen = c, func() error { return t.open(ctx) }
+	t.conn, t.lifetime = c, ctx
 	t.locker.tx, t.locker.source, t.locker.owner = t, c.source, xid.Owner(ctx) // it may have its turn already
 	if err := t.open(ctx); err != nil {
 		t.locker.release()
@@ -130,7 +132,7 @@ func (t *Tx) restart(between func() error) (err error) {
 	if t.rollbackOnly = t.inner.Rollback(); t.rollbackOnly == nil {
 		t.inner = textTx(func(string) error { return nil })
 		err = between()
-		t.rollbackOnly = t.reopen()
+		t.rollbackOnly = t.open(t.lifetime)
 	}
 	return cmp.Or(err, t.rollbackOnly)
 }
@@ -142,7 +144,7 @@ func (c *Conn) BeginAgain(reconnect func() bool) bool {
 		return false
 	}
 	c.state.quoteModeKnown, c.state.pathKnown = false, false
-	c.tx.used, c.tx.rollbackOnly = false, c.tx.reopen()
+	c.tx.used, c.tx.rollbackOnly = false, c.tx.open(c.tx.lifetime)
 	return true
 }
 
@@ -176,8 +178,9 @@ func (t *Tx) fail(err error, changed bool) {
 }
 
 // savepoint follows a statement about a savepoint that has succeeded.
-func (t *Tx) savepoint(s sqlparse.Savepoint) {
+func (t *Tx) savepoint(ctx context.Context, s sqlparse.Savepoint) {
 	t.journal.follow(s, t.conn.caps.ExactSavepoints)
+	t.locker.followSavepoint(ctx, len(t.journal.savepoints), s.Verb == sqlparse.RollbackToSavepoint && !t.conn.caps.ScanLocks)
 	if s.Verb == sqlparse.RollbackToSavepoint {
 		t.rollbackOnly, t.recoverable = nil, false
 		t.forgetUndoneDDL()

@@ -66,7 +66,7 @@ func checkUpsertCount(ctx context.Context, s *step, n tally, count int) error {
 	if st.Conflict == sqlparse.Change {
 		var err error
 		found, err = countsFound(ctx, source)
-		if err != nil && !s.dialect.Classify(err).Is(dialect.StatementOnly) {
+		if err != nil && !trialImpossible(s.dialect, err) {
 			return err
 		}
 		if (found || err != nil) && n.made > 0 { // such a row, if it stays as it is, may count as a new one

@@ -63,8 +63,13 @@ type resultSet struct{ driver.Rows }
 
 func (resultSet) Close() error { return nil }
 
-// maxWritten bounds the bytes that are written into a text, at twice their length.
-const maxWritten = 64 << 10
+const (
+	// maxWritten bounds the bytes that are written into a text, at twice their length.
+	maxWritten = 64 << 10
+	// maxInlined bounds a statement with its arguments, so that a batch fits into minPacket. The driver splits long
+	// arguments over several packets, but not a text.
+	maxInlined, minPacket = 3 * maxWritten, 1 << 20
+)
 
 // hexadecimal are bytes that are written as such.
 type hexadecimal []byte
@@ -121,7 +126,7 @@ func inlined(query string, args []any) (string, bool) {
 			return "", false
 		}
 	}
-	return b.String() + query, true
+	return b.String() + query, b.Len()+len(query) <= maxInlined
 }
 
 // expectsCount reports whether a text ends where a placeholder takes a string, but a literal must be a number.

@@ -3,6 +3,7 @@ package pipeline
 import (
 	"context"
 	"database/sql/driver"
+	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
@@ -11,18 +12,36 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// NewMySQL returns a connector whose connections are Pipelines. That must not make an SQL injection worse, so a text of
-// the application may hold several statements only if cfg.MultiStatements allows it.
+// NewMySQL returns a connector whose connections are Pipelines, if cfg suits that. That must not make an SQL injection
+// worse, so a text of the application may hold several statements only if cfg.MultiStatements allows it.
 func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 	own := cfg.Clone()
-	own.MultiStatements = true
+	// With compression, the driver logs a warning for each further result of a text.
+	options := cfg.FormatDSN()
+	options = options[strings.LastIndex(options, "/"):]
+	pipelines := !strings.Contains(options, "compress=true") && (cfg.MaxAllowedPacket <= 0 || cfg.MaxAllowedPacket >= minPacket)
+	own.MultiStatements = cfg.MultiStatements || pipelines
 	inner, err := mysql.NewConnector(own)
-	return mysqlConnector{inner, cfg.MultiStatements, cfg.InterpolateParams, cfg.ClientFoundRows}, err
+	if err != nil {
+		return nil, err
+	}
+	if own.MaxAllowedPacket > 0 {
+		own.MaxAllowedPacket = max(own.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
+	}
+	roomy, err := mysql.NewConnector(own)
+	return mysqlConnector{inner, roomy, pipelines, cfg.MultiStatements, cfg.InterpolateParams, cfg.ClientFoundRows}, err
 }
 
 type mysqlConnector struct {
 	driver.Connector
-	scripts, interpolates, foundRows bool
+	roomy                                       driver.Connector
+	pipelines, scripts, interpolates, foundRows bool
+}
+
+// ForOwnStatements lifts the DSN's limit on packets. A rollback fits its statements to the limit of the server.
+func (c mysqlConnector) ForOwnStatements() driver.Connector {
+	c.Connector = c.roomy
+	return c
 }
 
 // CountsFound reports whether the DSN asks to count the rows that an UPDATE finds, instead of those that it changes.
@@ -30,8 +49,8 @@ func (c mysqlConnector) CountsFound() bool { return c.foundRows }
 
 func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	inner, err := c.Connector.Connect(ctx)
-	if err != nil {
-		return nil, err
+	if err != nil || !c.pipelines {
+		return inner, err
 	}
 	if c.scripts {
 		return scriptConn{inner.(mysqlConn)}, nil

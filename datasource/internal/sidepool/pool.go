@@ -8,6 +8,8 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -24,6 +26,8 @@ type Options struct {
 	Synced bool
 	// BusyWait bounds the wait for a lock on the whole database, and Poll is the first interval between attempts.
 	BusyWait, Poll time.Duration
+	// Displaces, if set, gives up its connections when the server refuses one of this pool.
+	Displaces *Pool
 }
 
 // Pool is a small pool on the application's driver. Closing it leaves the driver's connector open.
@@ -31,21 +35,48 @@ type Pool struct {
 	*sql.DB
 	dialect dialect.Dialect
 	options Options
+	// open ends with Close.
+	open  context.Context
+	close context.CancelFunc
+
+	connecting atomic.Int32
+	mu         sync.Mutex
+	// resumeAt is the end of a suspension, or zero.
+	resumeAt time.Time
 }
 
 // New returns a pool, which connects when it is first used.
 func New(inner driver.Connector, d dialect.Dialect, options Options) *Pool {
-	db := wrap.OpenSidePool(connector{inner, func() string { return d.SessionSetup(options.Synced) }})
-	return &Pool{db, d, options}
+	if c, ok := inner.(interface{ ForOwnStatements() driver.Connector }); ok {
+		inner = c.ForOwnStatements()
+	}
+	p := &Pool{dialect: d, options: options}
+	p.open, p.close = context.WithCancel(context.Background())
+	p.DB = wrap.OpenSidePool(connector{inner, p})
+	return p
+}
+
+// Close closes the connections, and ends the requests that Try has abandoned.
+func (p *Pool) Close() error {
+	p.close()
+	return p.DB.Close()
 }
 
 type connector struct {
 	driver.Connector
-	setup func() string
+	pool *Pool
 }
 
-func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
-	conn, err := c.Connector.Connect(ctx)
+func (c connector) setup() string { return c.pool.dialect.SessionSetup(c.pool.options.Synced) }
+
+func (c connector) Connect(ctx context.Context) (conn driver.Conn, err error) {
+	c.pool.connecting.Add(1)
+	defer c.pool.connecting.Add(-1)
+	if other := c.pool.options.Displaces; other != nil {
+		conn, err = other.YieldTo(ctx, c.Connector)
+	} else {
+		conn, err = c.Connector.Connect(ctx)
+	}
 	if err != nil || c.setup() == "" {
 		return conn, err
 	}
@@ -75,14 +106,6 @@ func (p *Pool) Do(ctx context.Context, work func(*Session) error) error {
 		s.Discard()
 	}
 	return err
-}
-
-// Scratch is a dialect.Scratch.
-func (p *Pool) Scratch(ctx context.Context, work func(dialect.Session) error) error {
-	return p.Do(ctx, func(s *Session) error {
-		defer s.Discard()
-		return work(s)
-	})
 }
 
 // InTransaction runs work in a transaction, and commits if it succeeds.

@@ -111,7 +111,7 @@ func (l *Log) CheckRestorable(table *schema.Table, before image.Image) error {
 // that on undo_log, because triggers could change a row of any other table. The error may be of class dialect.Denied.
 func (l *Log) CountsFound(ctx context.Context, pool *sidepool.Pool) (bool, error) {
 	keys, found := []Key{{XID: "how rows are counted", BranchID: rand.Int64()}}, int64(0)
-	err := pool.InTransaction(ctx, func(s dialect.Session) (err error) {
+	err := pool.Try(ctx, func(s dialect.Session) (err error) {
 		if err := l.insertTombstone(ctx, s, keys[0]); err != nil {
 			return err
 		}

@@ -13,13 +13,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
 
 // PgBouncer starts a PgBouncer for this test alone, with a pool_mode, before the server of
-// a DSN that PostgreSQL returned, and returns the DSN through it.
-func PgBouncer(t testing.TB, dsn, mode string) string {
+// a DSN that PostgreSQL returned, and returns the DSN through it. settings are lines of its configuration.
+func PgBouncer(t testing.TB, dsn, mode string, settings ...string) string {
 	t.Helper()
 	program, err := find("pgbouncer")
 	if errors.Is(err, errNotInstalled) {
@@ -41,7 +42,7 @@ func PgBouncer(t testing.TB, dsn, mode string) string {
 	config := filepath.Join(dir, "pgbouncer.ini")
 	text := fmt.Sprintf("[databases]\n* = host=%s port=%s user=%s password=%s\n[pgbouncer]\nlisten_addr=127.0.0.1\nlisten_port=%d\nunix_socket_dir=\nauth_type=any\npool_mode=%s\n",
 		server.Hostname(), server.Port(), server.User.Username(), password, port, mode)
-	if err := os.WriteFile(config, []byte(text), 0o644); err != nil {
+	if err := os.WriteFile(config, []byte(text+strings.Join(settings, "\n")), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	command, err := unprivileged(dir) // it does not run as root

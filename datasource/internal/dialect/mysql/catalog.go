@@ -2,6 +2,7 @@ package mysql
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
@@ -26,8 +28,8 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 		writes, calls := sqlparse.Body(schema.MySQL, one.Body)
 		if one.Hidden && !one.Writes {
 			if writes, err = d.hiddenWrites(ctx, q, scratch, call); err != nil {
-				return f, sqlparse.Refuse("the database does not show the function's text to this user, "+
-					"and did not say whether it changes rows ("+err.Error()+")", f.Remedy)
+				return f, fmt.Errorf("%w (%w)", sqlparse.Refuse("the database does not show the function's text to this user, "+
+					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
 			}
 		}
 		f.Writes, f.Calls = f.Writes || writes || one.Writes, append(f.Calls, calls...)

@@ -73,6 +73,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
+	d.caps.CountsCascades = native == "0"
 	return resourceID, nil
 }
 

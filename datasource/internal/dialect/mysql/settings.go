@@ -81,6 +81,9 @@ func (*Dialect) Written(ctx context.Context, s dialect.Session) (sum dialect.Wri
 		} else {
 			sum.Rows += int(n)
 		}
+		if dialect.Text(row[0]) == "Handler_write" {
+			sum.Inserted = int(n)
+		}
 	}
 	return sum, err
 }

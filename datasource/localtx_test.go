@@ -1,0 +1,89 @@
+package datasource_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// database/sql rolls a local transaction back in the background when its context ends, so that overlaps the commit.
+func TestAnOptionalPartWhoseContextEnds(t *testing.T) {
+	for mode, cfg := range map[string]datasource.Config{"AT": {}, "XA": {Mode: datasource.XA}, "AlsoXA": {AlsoXA: true}} {
+		t.Run(mode, func(t *testing.T) {
+			onPools(t, cfg, byOpen, func(s *shop) {
+				order := func(joins, late bool) error {
+					return s.tm.Run(s.Context(), tm.Options{}, func(ctx context.Context) error {
+						s.exec(ctx, takeHot)
+						if cfg.AlsoXA {
+							ctx = datasource.WithXA(ctx)
+						}
+						part, giveUp := context.WithCancel(map[bool]context.Context{false: ctx, true: s.Context()}[joins])
+						tm.AddHook(ctx, tm.Hook{BeforeCommit: func(context.Context, tm.Info) { giveUp() }})
+						tx, err := s.db.BeginTx(part, nil)
+						require.NoError(s, err)
+						if _, err = tx.ExecContext(ctx, takeCold); !late {
+							giveUp()
+						}
+						return err
+					})
+				}
+				assert.NoError(s, order(false, false))
+				assert.NoError(s, order(true, false))
+				assert.Equal(s, 198, s.number("SELECT SUM(n) FROM stock"))
+				assert.ErrorIs(s, order(false, true), tm.ErrRollbackOnly, "the function could not know of the rollback")
+			})
+		})
+	}
+}
+
+func TestRowsThatAreNotLockedAreNotReserved(t *testing.T) {
+	onPools(t, datasource.Config{LockWait: time.Second}, byOpen, func(s *shop) {
+		cases := [][]string{
+			{"SELECT n FROM stock WHERE id = 3 FOR UPDATE", takeHot},
+			{takeHot, "SELECT n FROM stock WHERE id = 3 FOR UPDATE"},
+			{"SELECT n FROM stock WHERE id IN (1, 3) FOR UPDATE"},
+			{"UPDATE stock SET n = 0 WHERE id IN (1, 3)"},
+			{takeHot, "DELETE FROM stock WHERE id = 4", "UPDATE stock SET n = 0 WHERE id = 3"},
+		}
+		if s.driver == "pgx" {
+			cases = append(cases, []string{takeHot, "SAVEPOINT a", "INSERT INTO stock VALUES (3, 0) ON CONFLICT (id) DO UPDATE SET n = 0", "ROLLBACK TO a"})
+		}
+		for i, statements := range cases {
+			ctx, end := s.begin()
+			tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+			require.NoError(s, err)
+			for _, statement := range statements {
+				_, err = tx.Exec(statement)
+				require.NoError(s, err)
+			}
+			assert.NoError(s, s.tm.Run(s.Context(), tm.Options{}, s.autocommit("INSERT INTO stock VALUES (3, 1)")), i)
+			require.NoError(s, tx.Commit())
+			end(false)
+			s.exec(s.Context(), "DELETE FROM stock WHERE id = 3")
+		}
+	})
+}
+
+func TestBareDeadlockErrors(t *testing.T) {
+	dsn := testenv.MariaDB(t)
+	admin := withStock(t, "mysql", dsn, "CREATE TRIGGER victim BEFORE UPDATE ON stock FOR EACH ROW SIGNAL SQLSTATE '40001' SET MYSQL_ERRNO = 1213")
+	for _, bare := range []bool{false, true} {
+		s := admin.service(datasource.Config{DSN: dsn, BareDeadlockErrors: bare, TrustedTriggers: "victim", LockWait: time.Millisecond})
+		ctx, end := s.begin()
+		err := s.autocommit(takeHot)(ctx)
+		_, isBare := err.(*mysql.MySQLError)
+		assert.Equal(t, bare, isBare, err)
+		assert.Equal(t, !bare, errors.Is(err, tm.ErrLockConflict), err)
+		end(false)
+	}
+}
