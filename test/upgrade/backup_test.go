@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -61,7 +60,5 @@ func writeBackup(t *testing.T, format, sample string) {
 	require.NoError(t, err)
 	var content bytes.Buffer
 	require.NoError(t, backup.Write(&content, backup.Head{At: found.LastAt, Source: "a sample"}, backup.Content(found.State)))
-	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
-	require.NoError(t, err)
-	require.NoError(t, os.WriteFile(sample, encoder.EncodeAll(content.Bytes(), nil), 0o644))
+	writeCompressed(t, sample, content.Bytes())
 }

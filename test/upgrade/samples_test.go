@@ -9,19 +9,24 @@ import (
 	"math"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/klauspost/compress/zstd"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/move"
+	"github.com/qiao-tx/qiao/storage/redis"
 	"github.com/qiao-tx/qiao/storage/replica"
+	"github.com/qiao-tx/qiao/storage/sqldb"
 )
 
 // writeDirectories makes the data directories of a new format: with what those of the first one hold, a snapshot, and some
@@ -29,6 +34,11 @@ import (
 func writeDirectories(t *testing.T, format string) {
 	t.Helper()
 	require.NoError(t, os.MkdirAll(filepath.Join("testdata", format), 0o755))
+	for _, name := range []string{"one.json", "cluster.json", "db.json", "redis.json"} {
+		content, err := os.ReadFile(filepath.Join("testdata/format1", name))
+		require.NoError(t, err)
+		require.NoError(t, os.WriteFile(filepath.Join("testdata", format, name), content, 0o644))
+	}
 	dir := t.TempDir()
 	store, err := replica.Open(replica.Config{Dir: filepath.Join(dir, "one"), ReserveBytes: -1})
 	require.NoError(t, err)
@@ -97,6 +107,43 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 			LockKey: "t_counter:1;t_later:" + x, Locked: true, Shared: len("t_counter:1"),
 		}}}))
 	}
+}
+
+// writeDumps has this version store the transactions of the first format in MariaDB and in Redis.
+func writeDumps(t *testing.T, format string) {
+	t.Helper()
+	fill := func(from, to storage.Store) {
+		_, err := move.Copy(t.Context(), from.(storage.Movable), to.(storage.Movable), move.Options{Source: "a sample"})
+		require.NoError(t, errors.Join(err, from.Close(), to.Close()))
+	}
+	dsn := testenv.MariaDB(t)
+	tables, err := sqldb.Open(t.Context(), sqldb.Config{Type: "mariadb", DSN: dsn, CreateTables: true, Address: "127.0.0.1:18098"})
+	require.NoError(t, err)
+	fill(openMariaDB(t, "testdata/format1"), tables)
+	cfg, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	host, port, _ := strings.Cut(cfg.Addr, ":")
+	dump, err := exec.Command("mariadb-dump", "--host="+host, "--port="+port, "--user="+cfg.User, "--password="+cfg.Passwd,
+		"--hex-blob", "--skip-comments", "--databases", cfg.DBName).Output()
+	require.NoError(t, err)
+	writeCompressed(t, filepath.Join(format, "mariadb.sql.zst"), []byte(strings.ReplaceAll(string(dump), cfg.DBName, "seata")))
+
+	dir := t.TempDir()
+	server := testenv.Redis(t, "--dir", dir, "--appendonly", "no")
+	keys, err := redis.Open(t.Context(), redis.Config{Address: server.Addr(), Node: "127.0.0.1:18099"})
+	require.NoError(t, err)
+	fill(openRedis(t, "testdata/format1"), keys)
+	server.Do(t, "SAVE")
+	dump, err = os.ReadFile(filepath.Join(dir, "dump.rdb"))
+	require.NoError(t, err)
+	writeCompressed(t, filepath.Join(format, "redis.rdb.zst"), dump)
+}
+
+func writeCompressed(t *testing.T, file string, content []byte) {
+	t.Helper()
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(file, encoder.EncodeAll(content, nil), 0o644))
 }
 
 // pack writes all that is in a directory into an archive.

@@ -33,6 +33,9 @@ import (
 // What servers of earlier releases stored is there for this version: each transaction
 // in its status, with its branches and its locks.
 func TestStoresOpenWhole(t *testing.T) {
+	if *write != "" {
+		writeDumps(t, filepath.Join("testdata", *write))
+	}
 	for _, format := range formats(t) {
 		for name, open := range map[string]func(*testing.T, string) storage.Store{
 			"one": openDirectory, "db": openMariaDB, "redis": openRedis,
@@ -85,12 +88,16 @@ func TestClustersOpenWhole(t *testing.T) {
 	}
 }
 
+// formats returns the directories with samples: those of the formats, then those of later releases.
 func formats(t *testing.T) []string {
 	t.Helper()
 	found, err := filepath.Glob("testdata/format*")
 	require.NoError(t, err)
+	releases, err := filepath.Glob("testdata/stored-by-*")
+	require.NoError(t, err)
 	require.NotEmpty(t, found)
-	return found
+	require.NotEmpty(t, releases)
+	return append(found, releases...)
 }
 
 func check(t *testing.T, store storage.Store, format, name string) {
@@ -150,9 +157,7 @@ func checkStates(t *testing.T, store storage.Store, file string) {
 	if *write == filepath.Base(filepath.Dir(file)) {
 		text, err := json.Marshal(found)
 		require.NoError(t, err)
-		encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedBestCompression))
-		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(file, encoder.EncodeAll(text, nil), 0o644))
+		writeCompressed(t, file, text)
 	}
 	var want map[string]storage.State
 	require.NoError(t, json.Unmarshal(unpack(t, file), &want))
