@@ -9,7 +9,7 @@ import (
 // loop drives the node: it takes what has happened, and has all of it done in one round. It ends when the inbox is
 // closed, or with the first error, after which nothing more is written.
 func (s *Store) loop(node *quorum.Node) error {
-	s.pipelined = true
+	s.ApplyInBackground(pipelineFrom, onGoroutine)
 	defer s.awaitApplied()
 	var todo batch
 	var closeBy time.Duration

@@ -25,8 +25,9 @@ type Machine struct {
 	checkSpace func(*storage.Batch) error
 	// standalone: no other node gets the entries.
 	standalone bool
-	// pipelined: it may apply entries in the background. A simulation may not.
-	pipelined bool
+	// backgroundFrom and spawn are set by ApplyInBackground.
+	backgroundFrom int
+	spawn          func(func())
 	// exclusiveOnly: another node might not read shared locks.
 	exclusiveOnly atomic.Bool
 
@@ -37,8 +38,8 @@ type Machine struct {
 	now, took atomic.Int64
 
 	// Of the loop.
-	pending            []*Flight     // in the order of the log
-	applying           chan struct{} // closed when the last entry in the background is applied
+	pending            []*Flight        // in the order of the log
+	applying           *backgroundEntry // the last one
 	texts              storage.Texts
 	bytesSinceSnapshot int64 // bytes of the log since the last snapshot
 }

@@ -35,7 +35,8 @@ func TestWhatFollowsALargeEntryWaitsForIt(t *testing.T) {
 					batches = append(batches, &storage.Batch{Notes: []storage.Note{{Kind: "test", Value: strconv.Itoa(i)}}})
 				}
 				large, small := &Flight{batches: batches[:pipelineFrom]}, &Flight{batches: batches[pipelineFrom:]}
-				m.pipelined, m.pending = true, []*Flight{large, small}
+				m.ApplyInBackground(pipelineFrom, onGoroutine)
+				m.pending = []*Flight{large, small}
 				m.Commit([]quorum.Committed{{Index: 1}, {Index: 2}})
 
 				seen := make(chan string)
