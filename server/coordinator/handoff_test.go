@@ -69,3 +69,31 @@ func TestAWriterKeepsItsTurnUntilTheCommitIsWritten(t *testing.T) {
 		require.Zero(t, branch.code())
 	}
 }
+
+// A transaction that others wait for stands behind nobody. If it got its turn at a row whose lock is being written, it
+// would fail at its local commit instead of queueing.
+func TestAReservationWaitsForARegistrationThatIsBeingWritten(t *testing.T) {
+	for _, lost := range []error{nil, storage.ErrUnavailable} {
+		store := &line{Store: memory.New()}
+		b := inOrder(t, store)
+		awaited, waiter, writer := b.beginNow(), b.beginNow(), b.beginNow()
+		register := func(x, row string) {
+			b.post(b.c, ours, &protocol.BranchRegister{XID: x, ResourceID: "db", LockKey: row}, map[string]string{protocol.HeadWait: "0"})
+		}
+		reserve := func(x, row string) *answer {
+			return b.post(b.c, ours, &protocol.GlobalLockQuery{XID: x, ResourceID: "db", LockKey: row},
+				map[string]string{protocol.HeadWait: "20000", protocol.HeadReserve: x})
+		}
+		register(awaited, "t:1")
+		store.write(nil)
+		reserve(waiter, "t:1")
+		register(writer, "t:2")
+		turn := reserve(awaited, "t:2")
+		require.Zero(t, turn.times())
+		store.write(lost)
+		require.Equal(t, lost != nil, turn.granted())
+		b.post(b.c, ours, commitOf(writer), nil)
+		store.write(nil)
+		require.True(t, turn.granted())
+	}
+}

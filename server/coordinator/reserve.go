@@ -167,9 +167,10 @@ func (w *lockWaits) releaseHolder(x, holder string) {
 	try(next)
 }
 
-// tellArbiter passes a release on. If that is lost, the lease or recheckLocks makes up for it.
+// tellArbiter passes a release on, since the reservation may have come through any node. If that is lost, the lease or
+// recheckLocks makes up for it. Decisions are spared the message where clients do not reserve.
 func (c *Coordinator) tellArbiter(from Caller, x, what, holder string) {
-	if c.sharesStore() && c.cfg.Arbiter != nil && c.locks.reserving() {
+	if c.sharesStore() && c.cfg.Arbiter != nil && (what != protocol.ReleaseTransaction || c.locks.reserving()) {
 		head := ext.Release{Scope: what, Holder: holder}.Head()
 		c.cfg.Arbiter(from, &protocol.GlobalLockQuery{XID: x}, head, func(protocol.Message, map[string]string, error) {})
 	}
@@ -184,12 +185,17 @@ func (c *Coordinator) recheckLocks() {
 		case <-c.closing:
 			return
 		case <-ticker.C:
-			c.locks.mu.Lock()
-			next := c.locks.queue.Recheck()
-			c.locks.unlock()
-			try(next)
+			c.RecheckLocks()
 		}
 	}
+}
+
+// RecheckLocks has the blocked requests read a shared store again. Like Poll, it is for callers that do not use Start.
+func (c *Coordinator) RecheckLocks() {
+	c.locks.mu.Lock()
+	next := c.locks.queue.Recheck()
+	c.locks.unlock()
+	try(next)
 }
 
 // yieldToRollbacks ends the waits that may be what a slow rollback is waiting for: its statements can need locks of the
@@ -199,11 +205,17 @@ func (w *lockWaits) yieldToRollbacks(now int64) {
 		if since > now-sharerGrace.Milliseconds() {
 			continue
 		}
-		waiters := w.queue.WaitingFor(x)
+		slow, waiters := since <= now-rollbackGrace.Milliseconds(), w.queue.WaitingFor(x)
 		for _, one := range waiters {
-			shares := func(r *lockqueue.Waiter) bool { return r.Holder == one.Holder && r.Granted() && len(r.Shared) > 0 }
-			if one.HoldsOthers && (since <= now-rollbackGrace.Milliseconds() || len(w.queue.Of(one.XID, shares)) > 0) {
+			if one.HoldsOthers && (slow || w.holdsSharedRow(one)) {
 				one.Until = 0
+			}
+		}
+		if slow { // a sharer may also hold the rollback's row while it waits for one of those waiters
+			for _, one := range w.queue.Dependents(x) {
+				if one.HoldsOthers && w.holdsSharedRow(one) {
+					one.Until = 0
+				}
 			}
 		}
 		// On a shared store a waiter may be reading it just now, so the entry outlasts its waiters.
@@ -211,4 +223,10 @@ func (w *lockWaits) yieldToRollbacks(now int64) {
 			delete(w.rollbacks, x)
 		}
 	}
+}
+
+// holdsSharedRow reports whether the local transaction of a waiter has its turn at a shared row. The lock is held.
+func (w *lockWaits) holdsSharedRow(one *lockqueue.Waiter) bool {
+	shares := func(r *lockqueue.Waiter) bool { return r.Holder == one.Holder && r.Granted() && len(r.Shared) > 0 }
+	return len(w.queue.Of(one.XID, shares)) > 0
 }

@@ -137,6 +137,24 @@ func TestAWaiterWithOtherLocksYieldsToASlowRollback(t *testing.T) {
 	})
 }
 
+func TestASharerYieldsToARollbackThatItWaitsForThroughAnother(t *testing.T) {
+	withSharing(t, func(t *testing.T, b *bench) {
+		holder, between, sharer := b.begin(time.Minute), b.begin(time.Minute), b.begin(time.Minute)
+		require.Zero(t, b.registerShared(holder, "t:1;t:2", "3"))
+		b.registerReserved(between, "t:3")
+		direct := b.reserve(between, "t:2", "20000", "")
+		require.True(t, b.reserveShared(sharer).granted())
+		obstructs, unrelated := b.reserve(sharer, "t:3", "20000", holding), b.reserve(b.begin(time.Minute), "t:3", "20000", holding)
+		b.ask(ours, rollbackOf(holder))
+		elapse(rollbackGrace / 2)
+		require.Zero(t, obstructs.times())
+		elapse(rollbackGrace)
+		require.Equal(t, 1, obstructs.times())
+		require.False(t, obstructs.granted())
+		require.Zero(t, direct.times()+unrelated.times())
+	})
+}
+
 func TestHotRowsAreBounded(t *testing.T) {
 	var l lockWaits
 	for i := range 20 * maxHotRows {

@@ -55,6 +55,8 @@ type Waiter struct {
 	triedAfter *release
 	// adopted: its current try began outside the Queue, so any release may have followed.
 	adopted bool
+	// followers are the reservations that wait for the outcome of its current try.
+	followers []*Waiter
 	// index is its place in Queue.waiters.
 	index int
 }
@@ -157,11 +159,12 @@ func (q *Queue) Refused(w *Waiter, holder string) []*Waiter {
 	w.blocker, w.triedAfter = holder, nil
 	if outdated {
 		w.state = behind
-		return q.next([]*Waiter{w})
+		return append(q.next([]*Waiter{w}), w.takeFollowers()...)
 	}
 	w.state = blocked
 	q.blocked[holder] = append(q.blocked[holder], w)
-	return q.next(q.of[holder]) // they stand behind nobody any more
+	next := q.next(q.of[holder]) // they stand behind nobody any more
+	return append(next, w.takeFollowers()...)
 }
 
 // Released tells that a transaction has released locks, or that its state has changed so
@@ -193,8 +196,8 @@ func (q *Queue) Recheck() (next []*Waiter) {
 	return next
 }
 
-// Grant reserves the rows of a request that has found them free, until Remove. If it was overtaken meanwhile, ok is
-// false and it is tried again.
+// Grant reserves the rows of a request that has found them free, until Remove. If it was overtaken meanwhile, or
+// another request is about to lock one of the rows, ok is false and it is tried again, now or after that request.
 func (q *Queue) Grant(w *Waiter, until int64) (next []*Waiter, ok bool) {
 	if w.state != trying {
 		return nil, true
@@ -202,6 +205,10 @@ func (q *Queue) Grant(w *Waiter, until int64) (next []*Waiter, ok bool) {
 	if w.overtaken && !w.Urgent {
 		q.try(w)
 		return []*Waiter{w}, false
+	}
+	if rival := q.locking(w); rival != nil {
+		rival.followers = append(rival.followers, w)
+		return nil, false
 	}
 	w.state, w.Until = granted, until
 	for _, row := range w.Rows {
@@ -211,6 +218,28 @@ func (q *Queue) Grant(w *Waiter, until int64) (next []*Waiter, ok bool) {
 		}
 	}
 	return q.dequeue(w), true
+}
+
+// locking returns a request that may be on its way to the store with a row of the reservation w, or nil. Both can have
+// their turn if one of them stands behind nobody. Urgent requests do not count, as those that poll would starve w.
+func (q *Queue) locking(w *Waiter) *Waiter {
+	if w.Holder == "" {
+		return nil
+	}
+	for _, row := range w.Rows {
+		for _, other := range q.rows[row] {
+			if other.state == trying && other.Holder == "" && !other.Urgent && other.XID != w.XID && !w.sharesWith(other, row) {
+				return other
+			}
+		}
+	}
+	return nil
+}
+
+// takeFollowers returns the followers of a request whose try has ended. They still count as being tried.
+func (w *Waiter) takeFollowers() (next []*Waiter) {
+	next, w.followers = w.followers, nil
+	return next
 }
 
 // Granted reports whether w is a reservation.
@@ -316,7 +345,7 @@ func (q *Queue) dequeue(w *Waiter) []*Waiter {
 			}
 		}
 	}
-	return q.next(heads)
+	return append(q.next(heads), w.takeFollowers()...)
 }
 
 func drop[K comparable](lists map[K][]*Waiter, key K, w *Waiter) {
@@ -353,6 +382,26 @@ func (q *Queue) WaitingFor(xid string) (all []*Waiter) {
 		all = append(all, w)
 		for _, row := range w.Rows {
 			all = append(all, q.Behind(row)...)
+		}
+	}
+	return all
+}
+
+// Dependents lists the requests that wait for a transaction, directly or through others. Some may be listed twice.
+func (q *Queue) Dependents(xid string) []*Waiter {
+	all := slices.Clone(q.blocked[xid])
+	xids, rows := map[string]bool{xid: true}, map[storage.RowKey]bool{}
+	for i := 0; i < len(all); i++ {
+		w := all[i]
+		if !xids[w.XID] {
+			xids[w.XID] = true
+			all = append(all, q.blocked[w.XID]...)
+		}
+		for _, row := range w.Rows {
+			if !rows[row] {
+				rows[row] = true
+				all = append(all, q.Behind(row)...)
+			}
 		}
 	}
 	return all
