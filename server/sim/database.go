@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // opening is what every row holds at first.
@@ -29,6 +29,8 @@ type database struct {
 	foreign int64
 	// locked rows belong to an open local transaction; a crash ends it.
 	locked map[int]bool
+	// statements are those under way that reserve their rows.
+	statements []*statement
 }
 
 // image is one undo record.
@@ -52,17 +54,25 @@ func newDatabase(w *world, index int) *database {
 func (d *database) crash() {
 	d.process.crash()
 	clear(d.locked)
+	for _, s := range d.statements {
+		s.release(protocol.ReleaseConnection) // as the gateway does
+	}
+	d.statements = nil
 }
 
 // maxLockTries bounds how often a statement that met a lock is run again.
 const maxLockTries = 6
 
 func (d *database) work(t *transaction, row int, delta int64, done func(bool)) {
-	d.try(t, row%len(d.rows), delta, maxLockTries, done)
+	if t.qiao && d.w.plan.Reserves {
+		d.execute(t, row, delta, done)
+		return
+	}
+	d.try(t, row, delta, maxLockTries, done)
 }
 
-// try runs the statement once, as one local transaction that ends with the
-// registration of the branch and the local commit.
+// try is work for Java and for older SDKs. It runs the statement once, as one local transaction that ends
+// with the registration of the branch and the local commit.
 func (d *database) try(t *transaction, row int, delta int64, tries int, done func(bool)) {
 	if tries == 0 {
 		done(false)
@@ -76,21 +86,17 @@ func (d *database) try(t *transaction, row int, delta int64, tries int, done fun
 		retry()
 		return
 	}
-	if d.w.chance(0.1) {
-		d.w.call(call{tries: 1, request: request{from: d.caller(), message: &protocol.GlobalLockQuery{
-			XID: t.xid, ResourceID: d.name, Type: protocol.TypeAT, LockKey: "account:" + strconv.Itoa(row),
-		}}}, func(protocol.Message) {})
+	if d.w.chance(0.2) {
+		d.checkLocks(t.xid, row)
 	}
 	d.locked[row] = true
 	before := d.rows[row]
-	m := &protocol.BranchRegister{
-		XID: t.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: "account:" + strconv.Itoa(row),
-	}
-	head := map[string]string{}
+	m := &protocol.BranchRegister{XID: t.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(row)}
+	e := ext.Register{Wait: d.lockWait()}
 	if d.isDebit(delta) {
-		head[protocol.HeadShared] = strconv.Itoa(len(m.LockKey))
+		e.Shared = len(m.LockKey)
 	}
-	d.registerWith(head, m, "", func(r *protocol.BranchRegisterResult) {
+	d.registerWith(e, m, func(r *protocol.BranchRegisterResult) {
 		switch {
 		case r == nil || r.Code != protocol.ResultSuccess && r.Exception != protocol.ExceptionLockKeyConflict:
 			d.locked[row] = false
@@ -110,6 +116,24 @@ func (d *database) try(t *transaction, row int, delta int64, tries int, done fun
 			}))
 		}
 	})
+}
+
+// checkLocks asks whether a row is free, or its whole table, so that the answer is checked.
+func (d *database) checkLocks(xid string, row int) {
+	m := &protocol.GlobalLockQuery{XID: xid, ResourceID: d.name, Type: protocol.TypeAT, LockKey: lockKey(row)}
+	r := request{from: d.caller(), message: m}
+	switch d.w.rng.IntN(3) {
+	case 0:
+		e := ext.CheckTables{Tables: []string{"account"}}
+		m.LockKey, r.head = e.LockKey(), e.Head()
+	case 1:
+		r.head = ext.CheckRows{Wait: d.lockWait()}.Head()
+	}
+	d.query(r, func(bool) {})
+}
+
+func (d *database) lockWait() ext.Millis {
+	return ext.Millis{N: d.w.plan.LockWait.Milliseconds(), Valid: d.w.plan.LockWait > 0}
 }
 
 // isDebit reports whether a change shares its row and is undone by its amount.
@@ -225,6 +249,9 @@ func (d *database) balance() int64 {
 
 func (d *database) unfinished() []string {
 	var left []string
+	for _, s := range d.statements {
+		left = append(left, fmt.Sprintf("%s: a statement of %q waits for %s", d.name, s.xid, s.allRows()))
+	}
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
 		if d.w.truth.waits(id) {
 			continue

@@ -48,6 +48,10 @@ type member struct {
 	finish func()
 	// applied is the last entry that the machine has seen.
 	applied uint64
+	// applying counts the entries that it has left to the background.
+	applying int
+	// landed are the proposals that are yet to be answered, in order.
+	landed []*replica.Flight
 	// busy is until when the disk is at work, next when the loop goes round again.
 	busy, next time.Duration
 }
@@ -85,7 +89,11 @@ func (m *member) start() {
 	m.life++
 	m.messages, m.requests, m.arrived, m.failed = nil, nil, nil, nil
 	m.busy, m.next, m.leads, m.finish = 0, 0, nil, nil
+	m.applying, m.landed = 0, nil
 	m.machine = replica.NewMachine(m)
+	if from := m.n.w.plan.BackgroundFrom; from > 0 {
+		m.machine.ApplyInBackground(from, m.background)
+	}
 	if err := m.open(); err != nil {
 		m.stopped(err)
 		return
@@ -184,7 +192,7 @@ func (m *member) round() {
 	if err == nil {
 		err = m.failed
 	}
-	if err == nil && m.raft.WantsSnapshot() {
+	if err == nil && (m.raft.WantsSnapshot() || m.applying > 0 && m.n.w.chance(0.02)) {
 		err = m.save()
 	}
 	if err != nil {
@@ -313,6 +321,25 @@ func (m *member) Apply(entries []quorum.Committed) {
 	m.machine.Commit(entries)
 }
 
+// background stands in for a goroutine that applies an entry. Those of several entries start in any order.
+func (m *member) background(apply func()) {
+	w, life := m.n.w, m.life
+	if m.applying++; m.applying > 1 {
+		w.reach("several entries are applied in the background")
+	}
+	w.after(m.n.storeLatency(), func() {
+		m.n.awake(func() {
+			if m.life == life {
+				apply()
+				m.applying--
+			}
+		})
+	})
+}
+
+// idle reports whether the log owes its coordinator no answer, and will take no further Batch.
+func (m *member) idle() bool { return m.leads == nil && len(m.requests)+len(m.landed) == 0 }
+
 // Stands implements quorum.World.
 func (m *member) Stands(now quorum.Standing) {
 	m.standing = now
@@ -333,6 +360,7 @@ func (m *member) Stands(now quorum.Standing) {
 			case m.life != life || m.leads != leads:
 			case leads == nil:
 				w.logf("node %d notices that it does not lead", m.n.index)
+				m.n.close()
 				m.n.stop()
 			default:
 				w.logf("node %d leads in term %d", m.n.index, leads.Term())
@@ -367,10 +395,13 @@ func (m *member) Land(f *replica.Flight) {
 	if w.strikes(standstill, w.plan.Standstill) {
 		m.n.standStill()
 	}
+	m.landed = append(m.landed, f)
 	w.after(w.between(0, 100*time.Microsecond), func() {
 		m.n.awake(func() {
 			if m.life == life {
-				f.Answer()
+				next := m.landed[0]
+				m.landed = m.landed[1:]
+				next.Answer()
 			}
 		})
 	})

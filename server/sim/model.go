@@ -2,9 +2,11 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -32,43 +34,78 @@ func (t *truth) Due(ctx context.Context, now int64, limit int) ([]string, error)
 // branches, and none that they have not.
 func (t *truth) checkRows(r *record, before *storage.State) {
 	for _, b := range slices.Concat(before.Branches, r.state.Branches) {
-		rows, err := storage.RowKeys(b.ResourceID, b.LockKey)
-		if err != nil || len(rows) == 0 {
-			continue
-		}
-		got, others, exclusive := false, false, false
-		_ = t.Store.ScanLocks(context.Background(), func(row storage.RowKey, l storage.Lock) bool {
-			if row == rows[0] {
-				got, others, exclusive = got || l.XID == r.state.XID, others || l.XID != r.state.XID, exclusive || !l.Shared
-			}
-			return true
-		})
-		if got && others && exclusive {
-			t.w.violate("I5", "%s: row %s of %s has several holders, and an exclusive one", r.state.XID, b.LockKey, b.ResourceID)
-		}
-		if held := t.Store.CheckLocks(context.Background(), "", rows) != nil; held != (got || others) {
-			t.w.violate("I4", "row %s of %s: the store's check says locked is %t, its list does not", b.LockKey, b.ResourceID, held)
-		}
-		if want := locks(&r.state, b.ResourceID, b.LockKey); got != want {
-			t.w.violate("I4", "%s: row %s of %s: locked is %t, should be %t", r.state.XID, b.LockKey, b.ResourceID, got, want)
+		for _, row := range rowKeys(b.ResourceID, b.LockKey) {
+			t.checkRow(r, row)
 		}
 	}
+}
+
+func (t *truth) checkRow(r *record, row storage.RowKey) {
+	got, others, exclusive := false, false, false
+	_ = t.Store.ScanLocks(context.Background(), func(locked storage.RowKey, l storage.Lock) bool {
+		if locked == row {
+			got, others, exclusive = got || l.XID == r.state.XID, others || l.XID != r.state.XID, exclusive || !l.Shared
+		}
+		return true
+	})
+	if got && others && exclusive {
+		t.w.violate("I5", "%s: row %q has several holders, and an exclusive one", r.state.XID, row)
+	}
+	if held := t.holder("", row) != nil; held != (got || others) {
+		t.w.violate("I4", "row %q: the store's check says locked is %t, its list does not", row, held)
+	}
+	if want := locks(&r.state, row); got != want {
+		t.w.violate("I4", "%s: row %q: locked is %t, should be %t", r.state.XID, row, got, want)
+	}
+}
+
+func rowKeys(resource, key string) []storage.RowKey {
+	rows, _ := storage.RowKeys(resource, key) // the participants' keys are well-formed
+	return rows
 }
 
 // locks reports whether a branch of the transaction holds the row.
-func locks(s *storage.State, resource, key string) bool {
+func locks(s *storage.State, row storage.RowKey) bool {
 	return slices.ContainsFunc(s.Branches, func(b storage.Branch) bool {
-		return b.Locked && b.ResourceID == resource && b.LockKey == key
+		return b.Locked && slices.Contains(rowKeys(b.ResourceID, b.LockKey), row)
 	})
 }
 
-// answeredLockable checks the answer to a query for a row, at the moment it is given.
-func (t *truth) answeredLockable(q *protocol.GlobalLockQuery, lockable bool) {
-	want := true
-	for xid, r := range t.records {
-		want = want && (xid == q.XID || !locks(&r.state, q.ResourceID, q.LockKey))
+// holder returns a lock on the row of another transaction than xid, or nil.
+func (t *truth) holder(xid string, row storage.RowKey) *storage.Lock {
+	if held, ok := errors.AsType[*storage.LockHeld](t.CheckLocks(context.Background(), xid, []storage.RowKey{row})); ok {
+		return &held.Holder
 	}
-	if lockable != want {
+	return nil
+}
+
+// parkedHolds reports whether a transaction that waits for an operator holds the row.
+func (t *truth) parkedHolds(d *database, row int) bool {
+	held := t.holder("", rowKeys(d.name, lockKey(row))[0])
+	return held != nil && t.records[held.XID].parked()
+}
+
+// answeredQuery checks the answer to a lock query, at the moment it is given. Reservations are checked in the rush.
+func (t *truth) answeredQuery(n *node, r request, lockable bool) {
+	q, op := r.message.(*protocol.GlobalLockQuery), ext.OpOf(r.head)
+	if op == ext.OpClaim {
+		t.answeredClaim(q.XID, ext.ParseClaim(r.head), lockable)
+	}
+	// A read may miss an entry that is still being applied, as nobody has been told of that.
+	if op != ext.OpCheckRows && op != ext.OpCheckTables || n.member != nil && n.member.applying > 0 {
+		return
+	}
+	free := true
+	for xid, other := range t.records {
+		switch {
+		case xid == q.XID:
+		case op == ext.OpCheckTables: // a database has one table
+			free = free && !slices.ContainsFunc(other.state.Branches, func(b storage.Branch) bool { return b.Locked && b.ResourceID == q.ResourceID })
+		default:
+			free = free && !locks(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
+		}
+	}
+	if lockable != free && (lockable || r.wait() == 0) { // a query that waits may also be refused for a reservation
 		t.w.violate("I4", "%s was told that %s of %s is lockable: %t", q.XID, q.LockKey, q.ResourceID, lockable)
 	}
 }

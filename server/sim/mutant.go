@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -79,6 +79,7 @@ func (s *brokenStore) Apply(ctx context.Context, b *storage.Batch) error {
 // change returns the Batch that the mutant makes of b.
 func (s *brokenStore) change(b *storage.Batch) *storage.Batch {
 	c := *b
+	c.LeadsTo(nil) // or the stale result would give every mutant away
 	switch s.mutant {
 	case NoLockCheck:
 		c.Add = slices.Clone(b.Add)
@@ -146,11 +147,13 @@ func (s *hastyStore) Submit(b *storage.Batch, done func(error)) error {
 }
 
 // head returns what the mutant makes of a request's head.
-func (m Mutant) head(head map[string]string) map[string]string {
-	if m == RequestKeysIgnored {
-		return nil
+func (m Mutant) head(r request) ext.Head {
+	if _, registers := r.message.(*protocol.BranchRegister); registers && m == RequestKeysIgnored {
+		e := ext.ParseRegister(r.head)
+		e.RequestKey = ""
+		return e.Head()
 	}
-	return head
+	return r.head
 }
 
 // answer returns what the mutant makes of an answer to a client.
@@ -159,8 +162,8 @@ func (m Mutant) answer(a protocol.Message, head map[string]string) protocol.Mess
 	if m != TrueStatusToJava || !ok || head == nil {
 		return a
 	}
-	s, _ := strconv.Atoi(head[protocol.HeadStatus])
-	return &protocol.GlobalCommitResult{TxResult: c.TxResult, Status: protocol.GlobalStatus(s)}
+	outcome, _ := ext.ParseOutcome(head)
+	return &protocol.GlobalCommitResult{TxResult: c.TxResult, Status: outcome.Status}
 }
 
 // order returns what the mutant makes of a phase-two request, or the answer it forges.

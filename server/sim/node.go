@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/lead"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -38,8 +39,12 @@ type node struct {
 	alive, up bool
 	tasks     []*task
 	// unanswered are the requests of this life that got no answer yet.
-	unanswered map[uint64]protocol.Message
+	unanswered map[uint64]request
 	requests   uint64
+	// pending counts the work of this life that is scheduled without a task, or waits for the arbiter.
+	pending int
+	// lastAnswers collects the answers while the coordinator closes, which it gives in the order of a map.
+	lastAnswers map[uint64]func()
 	// skew is how far the clock is off; bootSkew what would make it show the
 	// time of the last start again.
 	skew     time.Duration
@@ -85,7 +90,7 @@ func (n *node) lead(leads *replica.Leadership) {
 // decide makes a coordinator.
 func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 	life := n.life
-	n.unanswered = make(map[uint64]protocol.Message)
+	n.unanswered = make(map[uint64]request)
 	machine := machine
 	machine.RetentionMillis = n.w.plan.Retention.Milliseconds()
 	machine.Parallel = n.w.plan.Parallel
@@ -97,7 +102,7 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 			Leads:      n.w.plan.Log && n.w.plan.Nodes > 1,
 			Dispatcher: orders,
 			Address:    n.address, WorkerID: n.index, Machine: machine,
-			Clock: n.clock,
+			Clock: n.clock, Arbiter: n.askArbiter, Recorder: n.w.truth,
 			Spawn: func(f func()) {
 				if n.life == life {
 					n.spawn(f)
@@ -125,7 +130,7 @@ func (n *node) decide(store storage.Store, orders coordinator.Dispatcher) {
 	})
 }
 
-// poll stands in for the ticker of the due-loop.
+// poll stands in for the tickers of the due-loop and of RecheckLocks.
 func (n *node) poll(life int) {
 	n.w.after(n.w.between(pollEvery/2, pollEvery), func() {
 		if n.life != life {
@@ -136,6 +141,9 @@ func (n *node) poll(life int) {
 			if err := c.Poll(context.Background()); err != nil {
 				n.w.logf("node %d cannot poll: %v", n.index, err)
 			}
+			if !n.w.plan.Log {
+				c.RecheckLocks()
+			}
 			n.poll(life)
 		})
 	})
@@ -144,7 +152,7 @@ func (n *node) poll(life int) {
 // stop ends the coordinator wherever it is; who asked it something gets no answer.
 func (n *node) stop() {
 	n.life++
-	n.up, n.coordinator, n.unanswered = false, nil, nil
+	n.up, n.coordinator, n.unanswered, n.pending = false, nil, nil, 0
 	n.kill()
 }
 
@@ -204,28 +212,46 @@ func (n *node) take(r request, answer func(protocol.Message, map[string]string))
 	life := n.life
 	n.requests++
 	id := n.requests
-	n.unanswered[id] = r.message
-	n.coordinator.Handle(r.from, r.message, n.mutant.head(r.head), func(m protocol.Message, head map[string]string) {
-		if n.life != life {
-			return
+	n.unanswered[id] = r
+	n.coordinator.Handle(r.from, r.message, n.mutant.head(r), func(m protocol.Message, head map[string]string) {
+		send := func() {
+			m := n.mutant.answer(m, head)
+			n.answered(id, r, m, head)
+			n.w.deliver(true, func() { answer(m, head) })
 		}
-		if _, open := n.unanswered[id]; !open {
-			n.w.violate("answers", "node %d answers %T%+v twice", n.index, r.message, r.message)
+		switch {
+		case n.life != life:
+		case n.lastAnswers != nil && n.lastAnswers[id] == nil:
+			n.lastAnswers[id] = send
+		default:
+			send()
 		}
-		delete(n.unanswered, id)
-		m = n.mutant.answer(m, head)
-		n.w.logf("node %d answers %T%+v with %+v", n.index, r.message, r.message, m)
-		presumed := n.w.presumed
-		n.w.truth.answered(r, m)
-		if n.w.presumed > presumed && n.w.plan.NodeCrash > 0 && n.w.strikes(crashedNode, 0.03) {
-			n.w.after(0, func() { // when that is not durable yet
-				if n.life == life {
-					n.crash()
-				}
-			})
-		}
-		n.w.deliver(true, func() { answer(m, head) })
 	})
+}
+
+// answered checks an answer as it leaves the node.
+func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head) {
+	w, life := n.w, n.life
+	if _, open := n.unanswered[id]; !open {
+		w.violate("answers", "node %d answers %T%+v twice", n.index, r.message, r.message)
+	}
+	delete(n.unanswered, id)
+	w.logf("node %d answers %T%+v %v with %+v", n.index, r.message, r.message, r.head, m)
+	if r.reserves() {
+		w.leasesEnd = max(w.leasesEnd, w.now+max(n.skew, 0)+reservationLease+2*pollEvery)
+		if w.rush != nil && n == w.arbiter() {
+			w.rush.answered(n, id, r, m.(*protocol.GlobalLockQueryResult).Lockable, ext.ParseConflict(head))
+		}
+	}
+	presumed := w.presumed
+	w.truth.answered(n, r, m)
+	if w.presumed > presumed && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
+		w.after(0, func() { // when that is not durable yet
+			if n.life == life {
+				n.crash()
+			}
+		})
+	}
 }
 
 // forward passes a request on to the node that this one takes for the leader.
@@ -247,6 +273,16 @@ type request struct {
 	once    bool
 	// forwarded: another node passed it on.
 	forwarded bool
+}
+
+func (r request) reserves() bool {
+	_, query := r.message.(*protocol.GlobalLockQuery)
+	return query && ext.OpOf(r.head) == ext.OpReserve
+}
+
+// wait is how long a node may keep the request.
+func (r request) wait() time.Duration {
+	return time.Duration(ext.ParseCheckRows(r.head).Wait.N) * time.Millisecond
 }
 
 // dispatcher is the way of one life's phase-two requests to the resource managers.

@@ -63,7 +63,11 @@ func (o *operators) ask(x string, a operator.Action) {
 	n := up[o.dice.IntN(len(up))]
 	o.w.logf("somebody asks node %d for %s of %s, branch %d", n.index, a.Kind, x, a.Branch)
 	a.Reason = "it hangs"
-	n.coordinator.Act(x, a, "here", func(err error) { o.w.logf("%s of %s: %v", a.Kind, x, err) })
+	n.coordinator.Act(x, a, "here", func(err error) {
+		if n.lastAnswers == nil {
+			o.w.logf("%s of %s: %v", a.Kind, x, err)
+		}
+	})
 }
 
 // putRight does by hand what was decided about a branch, if that can be done while its service

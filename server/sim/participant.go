@@ -1,9 +1,8 @@
 package sim
 
 import (
-	"strconv"
-
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
@@ -18,6 +17,8 @@ type participant interface {
 	// work does phase one of a change by delta in the global transaction, and reports whether it was done; after a
 	// crash it never tells.
 	work(t *transaction, row int, delta int64, done func(ok bool))
+	// query sends a lock query.
+	query(r request, answered func(lockable bool))
 	// obey carries a phase-two request out and returns the answer.
 	obey(order protocol.Message) protocol.Message
 	// outcome is what became of a branch.
@@ -82,23 +83,14 @@ func (p *process) caller() coordinator.Caller {
 // register registers a branch. answered gets nil when no answer came; it is not
 // called after a crash of the participant.
 func (p *process) register(m *protocol.BranchRegister, key string, answered func(*protocol.BranchRegisterResult)) {
-	p.registerWith(map[string]string{}, m, key, answered)
+	p.registerWith(ext.Register{RequestKey: key}, m, answered)
 }
 
 // registerWith is register with more in the request's head.
-func (p *process) registerWith(head map[string]string, m *protocol.BranchRegister, key string, answered func(*protocol.BranchRegisterResult)) {
-	c := call{
-		request: request{from: p.caller(), message: m, head: head},
-		tries:   3,
-	}
-	switch {
-	case key != "":
-		head[protocol.HeadRequest] = key
-	case m.Type != protocol.TypeAT: // without a key a second copy would be a second branch
+func (p *process) registerWith(e ext.Register, m *protocol.BranchRegister, answered func(*protocol.BranchRegisterResult)) {
+	c := call{request: request{from: p.caller(), message: m, head: e.Head()}, tries: 3}
+	if e.RequestKey == "" && m.Type != protocol.TypeAT { // a second copy would be a second branch
 		c.tries, c.request.once = 1, true
-	}
-	if wait := p.w.plan.LockWait; wait > 0 && m.LockKey != "" {
-		head[protocol.HeadWait] = strconv.FormatInt(wait.Milliseconds(), 10)
 	}
 	life := p.life
 	p.w.call(c, func(answer protocol.Message) {
@@ -107,6 +99,16 @@ func (p *process) registerWith(head map[string]string, m *protocol.BranchRegiste
 		}
 		result, _ := answer.(*protocol.BranchRegisterResult)
 		answered(result)
+	})
+}
+
+// query implements participant. No answer counts as a refusal; after a crash answered is not called.
+func (p *process) query(r request, answered func(lockable bool)) {
+	life := p.life
+	p.w.call(call{request: r, tries: 2}, func(answer protocol.Message) {
+		if result, _ := answer.(*protocol.GlobalLockQueryResult); p.life == life {
+			answered(result != nil && result.Code == protocol.ResultSuccess && result.Lockable)
+		}
 	})
 }
 

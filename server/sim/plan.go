@@ -75,6 +75,12 @@ type plan struct {
 	Parallel bool
 	// Counters: debits ask for shared locks, which only a log grants, and are undone by their amount.
 	Counters bool
+	// Reserves: clients of ours queue for rows before they lock them, as the SDK does by default.
+	Reserves bool
+	// Claims: calls of services may be delivered twice, and clients of ours claim them.
+	Claims bool
+	// BackgroundFrom is from how many Batches a leader applies an entry in the background; 0 means never.
+	BackgroundFrom int
 }
 
 // shortRetention is longer than a client retries, and short enough to pass
@@ -117,7 +123,9 @@ func newPlan(rng *rand.Rand) plan {
 	p.Log = rng.IntN(4) == 0 || p.Log
 	p.LockWait = time.Duration(p.Transactions%3) * 500 * time.Millisecond
 	p.Counters = p.Transactions%2 == 0
+	p.Reserves, p.Claims = rng.IntN(4) > 0, rng.IntN(4) == 0
 	if p.Log {
+		p.BackgroundFrom = rng.IntN(3)
 		p.Nodes = []int{1, 3, 3, 3, 5}[rng.IntN(5)]
 		p.Election = every(0, 0, 2*time.Second, 8*time.Second)
 		p.Partition = every(0, 0, 5*time.Second, 2*time.Second)
@@ -145,6 +153,7 @@ func (p *plan) suspends(often float64) {
 	calm := plan{
 		Nodes: 3, Databases: p.Databases, Actions: p.Actions, Compensables: p.Compensables, XADatabases: p.XADatabases, Rows: p.Rows, Transactions: p.Transactions,
 		Trouble: p.Trouble, Retention: p.Retention, LockWait: p.LockWait, Parallel: p.Parallel, Log: true, Standstill: often,
+		Reserves: p.Reserves, Claims: p.Claims, BackgroundFrom: p.BackgroundFrom,
 	}
 	*p = calm
 }

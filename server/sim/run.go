@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -42,6 +41,8 @@ type Report struct {
 	Simulated time.Duration
 	// Faults counts what befell the world, by kind.
 	Faults [faultKinds]int
+	// Reached counts situations that the checks need, such as a hand-off or a deadlock, by their names.
+	Reached map[string]int
 	// history is what clients saw.
 	history []*operation
 }
@@ -73,10 +74,15 @@ func Run(seed uint64, o Options) Report {
 		w.transactions = append(w.transactions, t)
 		w.after(w.between(0, w.plan.Trouble), t.begin)
 	}
+	settled := false
 	if w.plan.Retention == shortRetention {
 		// Tombstones expire only while somebody goes on deciding.
 		w.every(2*time.Second, func() {
-			w.after(2*shortRetention, func() { w.transactions = append(w.transactions, beginAnother(w)) })
+			w.after(2*shortRetention, func() {
+				if !settled {
+					w.transactions = append(w.transactions, beginAnother(w))
+				}
+			})
 		})
 	}
 	w.scheduleFaults()
@@ -88,6 +94,9 @@ func Run(seed uint64, o Options) Report {
 		if w.operators.resume() || !w.atRest() {
 			quiet = -1
 		}
+	}
+	if settled = true; w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
+		w.runRush()
 	}
 	w.checkEnd()
 	w.checkLogs()
@@ -102,7 +111,9 @@ func Run(seed uint64, o Options) Report {
 func (w *world) scheduleFaults() {
 	for _, n := range w.nodes {
 		w.every(w.plan.NodeCrash, func() {
-			if n.alive {
+			if n.up && w.chance(0.3) {
+				n.shutDown(w.now + w.between(0, time.Second))
+			} else if n.alive {
 				w.faults[crashedNode]++
 				n.crash()
 			}
@@ -116,6 +127,13 @@ func (w *world) scheduleFaults() {
 	w.scheduleMembers()
 	w.every(w.operators.every, w.operators.act)
 	for _, d := range w.databases {
+		if w.plan.Reserves {
+			w.every(8*time.Second, func() {
+				if d.up {
+					d.visit(w.rng.IntN(len(d.rows)))
+				}
+			})
+		}
 		w.every(w.plan.ForeignWrite, func() {
 			w.faults[foreignWrite]++
 			d.writeForeign()
@@ -168,6 +186,9 @@ func (w *world) atRest() bool {
 			return false
 		}
 	}
+	if slices.ContainsFunc(w.databases, func(d *database) bool { return len(d.statements) > 0 }) {
+		return false
+	}
 	for _, r := range w.truth.records {
 		if !r.state.Finished() && !r.parked() {
 			return false
@@ -189,6 +210,9 @@ func (w *world) checkEnd() {
 			continue
 		}
 		for _, b := range r.branches {
+			if isClaim(&b) {
+				continue
+			}
 			if did := w.participant(b.ResourceID).outcome(b.ID); did != undecided && did != r.decision {
 				w.violate("I1", "%s: decided is %s, branch %d of %s did %s", r.state.XID, r.decision, b.ID, b.ResourceID, did)
 			}
@@ -201,9 +225,7 @@ func (w *world) checkEnd() {
 		return true
 	})
 	for _, n := range w.nodes {
-		for _, id := range slices.Sorted(maps.Keys(n.unanswered)) {
-			w.violate("answers", "node %d never answered %T%+v", n.index, n.unanswered[id], n.unanswered[id])
-		}
+		n.checkIdle()
 	}
 	var sum, want int64
 	for _, p := range w.participants {
@@ -235,7 +257,7 @@ func (w *world) checkParked(r *record) {
 }
 
 func (w *world) report() Report {
-	r := Report{Violations: w.broken, Hash: w.hash.Sum64(), Simulated: w.now, Faults: w.faults, Presumed: w.presumed, history: w.history}
+	r := Report{Violations: w.broken, Hash: w.hash.Sum64(), Simulated: w.now, Faults: w.faults, Presumed: w.presumed, Reached: w.reached, history: w.history}
 	for xid := range w.truth.answers {
 		if w.truth.records[xid] == nil {
 			r.Lost++

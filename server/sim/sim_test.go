@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	seeds = flag.Uint64("seeds", 0, "how many seeds TestSeeds runs (default 200, or 1200 in the integration tier)")
+	seeds = flag.Uint64("seeds", 0, "how many seeds TestSeeds runs (default 200, or 1000 in the integration tier)")
 	first = flag.Uint64("first", 1, "the first seed that TestSeeds runs")
 	seed  = flag.Uint64("seed", 0, "run only this seed; with -v print all that happens")
 )
@@ -32,7 +32,7 @@ func TestSeeds(t *testing.T) {
 		replay(t, *seed)
 		return
 	}
-	var total Report
+	total := Report{Reached: map[string]int{}}
 	for s := *first; s < *first+seedCount(); s++ {
 		r := Run(s, Options{})
 		if len(r.Violations) > 0 {
@@ -48,6 +48,9 @@ func TestSeeds(t *testing.T) {
 		total.Presumed += r.Presumed
 		total.Lost += r.Lost
 		total.Simulated += r.Simulated
+		for situation, n := range r.Reached {
+			total.Reached[situation] += n
+		}
 		for kind, n := range r.Faults {
 			total.Faults[kind] += n
 		}
@@ -58,6 +61,14 @@ func TestSeeds(t *testing.T) {
 	require.NotZero(t, total.Parked)
 	require.NotZero(t, total.Lost)
 	require.NotContains(t, total.Faults, 0, "a kind of fault never happened: run more seeds")
+	for _, situation := range []string{
+		"a statement restarts", "a node asks the arbiter", "a row is shared", "a commit hands its row off",
+		"a deadlock is broken", "a second delivery is refused",
+		"several entries are applied in the background", "a closing node answers a waiter",
+	} {
+		t.Logf("%7d × %s", total.Reached[situation], situation)
+		require.NotZero(t, total.Reached[situation], "it never happened that %s: run more seeds", situation)
+	}
 }
 
 func replay(t *testing.T, s uint64) {
@@ -101,7 +112,7 @@ func TestSuspendedLeaders(t *testing.T) {
 
 // A seed is worth something only if it brings the same run back.
 func TestOneSeedOneRun(t *testing.T) {
-	for s := uint64(1); s <= 5; s++ {
+	for s := uint64(1); s <= seedCount()/40; s++ {
 		require.Equal(t, Run(s, Options{}), Run(s, Options{}), "seed %d", s)
 	}
 }
@@ -109,7 +120,7 @@ func TestOneSeedOneRun(t *testing.T) {
 // seedCount reads the tier while a test runs: go test's cache does not see variables that are read earlier.
 func seedCount() uint64 {
 	if testenv.Integrating() {
-		return cmp.Or(*seeds, 1200)
+		return cmp.Or(*seeds, 1000)
 	}
 	return cmp.Or(*seeds, 200)
 }

@@ -21,9 +21,11 @@ type task struct {
 // spawn starts a task of the node. Where there is a log nothing waits for the store, so it needs no coroutine.
 func (n *node) spawn(f func()) {
 	if life := n.life; n.member != nil {
+		n.pending++
 		n.w.after(n.w.between(0, time.Millisecond), func() {
 			n.awake(func() {
 				if n.life == life {
+					n.pending--
 					f()
 				}
 			})

@@ -75,6 +75,9 @@ func (t *transaction) begin() {
 		name = sagaName
 	}
 	m := &protocol.GlobalBegin{Name: name, TimeoutMillis: int32(t.w.between(1_000, 10_000))}
+	if t.w.rush != nil {
+		m.TimeoutMillis = int32(2 * rushWait.Milliseconds())
+	}
 	t.w.call(call{request: request{from: t.caller(), message: m}, tries: 3}, func(answer protocol.Message) {
 		r, _ := answer.(*protocol.GlobalBeginResult)
 		if r == nil || r.Code != protocol.ResultSuccess {
@@ -140,13 +143,19 @@ func (t *transaction) work(s step, finish func(ok bool)) {
 			finish(ok)
 		}
 	}
-	t.w.after(5*time.Second, func() { once(false) })
-	t.w.deliver(true, func() {
-		if !s.at.running() {
-			return
+	if t.w.rush == nil {
+		t.w.after(5*time.Second, func() { once(false) })
+	}
+	run := func() {
+		if s.at.running() {
+			s.at.work(t, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
 		}
-		s.at.work(t, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
-	})
+	}
+	if t.qiao && t.w.plan.Claims {
+		t.deliverClaimed(s.at, run)
+	} else {
+		t.w.deliver(true, run)
+	}
 }
 
 func (t *transaction) decide(d decision) {
@@ -196,7 +205,7 @@ type call struct {
 	first func(protocol.Message, map[string]string)
 }
 
-// patience is how long a client waits for one answer.
+// patience is how long a client waits for one answer, beyond the wait that it has asked for.
 const patience = 1500 * time.Millisecond
 
 // call asks one node after the other; answered gets the first answer, or nil
@@ -226,7 +235,7 @@ func (w *world) try(c call, answered func(protocol.Message)) {
 			answered(m)
 		}
 	})
-	w.after(patience, func() {
+	w.after(patience+c.wait(), func() {
 		if open {
 			open = false
 			w.try(c, answered)

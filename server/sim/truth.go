@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -154,6 +155,16 @@ func (t *truth) applied(b *storage.Batch) {
 	t.checkRows(r, &before)
 }
 
+// Finished implements coordinator.Recorder: the history gets only outcomes that are durable.
+func (t *truth) Finished(_ *storage.State, b *storage.Batch) {
+	if r := t.records[b.XID]; r == nil || !r.state.Finished() || txn.Status(&r.state) != b.Finish.Outcome {
+		t.w.violate("I2", "%s: the history is told of the end %s, which is not durable", b.XID, b.Finish.Outcome)
+	}
+}
+
+// InDoubt implements coordinator.Recorder.
+func (*truth) InDoubt(*storage.Batch) {}
+
 // about is what is known of a transaction beside its state.
 func (t *truth) about(xid string) *begun {
 	if t.begun[xid] == nil {
@@ -215,6 +226,12 @@ func (t *truth) removed(r *record, batch *storage.Batch, b *storage.Branch) {
 		}
 	}
 	if status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) {
+		return
+	}
+	if isClaim(b) {
+		if r.decision == undecided {
+			t.w.violate("I14", "%s: claim %d is forgotten before the decision", batch.XID, b.ID)
+		}
 		return
 	}
 	p := t.w.participant(b.ResourceID)
@@ -309,7 +326,7 @@ func (t *truth) inTurn(r *record, id int64, d decision) {
 const orderLife = 5*time.Second + time.Millisecond
 
 // answered checks an answer as it leaves a node.
-func (t *truth) answered(r request, answer protocol.Message) {
+func (t *truth) answered(n *node, r request, answer protocol.Message) {
 	switch m := answer.(type) {
 	case *protocol.GlobalBeginResult:
 		if m.Code == protocol.ResultSuccess {
@@ -335,7 +352,7 @@ func (t *truth) answered(r request, answer protocol.Message) {
 		t.claimed(xid, m.Status)
 	case *protocol.GlobalLockQueryResult:
 		if m.Code == protocol.ResultSuccess {
-			t.answeredLockable(r.message.(*protocol.GlobalLockQuery), m.Lockable)
+			t.answeredQuery(n, r, m.Lockable)
 		}
 	case *protocol.GlobalStatusResult:
 		xid := r.message.(*protocol.GlobalStatusRequest).XID
@@ -368,7 +385,8 @@ func (t *truth) denied(xid string) {
 
 // presumed is what tm makes of the answer to its first request to commit: a transaction that is not there was rolled back.
 func (t *truth) presumed(xid string, answer protocol.Message, head map[string]string) {
-	if _, commits := answer.(*protocol.GlobalCommitResult); !commits || head[protocol.HeadNever] == "" {
+	outcome, _ := ext.ParseOutcome(head)
+	if _, commits := answer.(*protocol.GlobalCommitResult); !commits || !outcome.NeverCommitted {
 		return
 	}
 	t.about(xid).givenUp = true

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/storage/memory"
@@ -46,6 +47,14 @@ type world struct {
 	history                []*operation
 	// presumed counts the begins that were acknowledged before they were durable.
 	presumed int
+	// reached counts the situations that a run is meant to produce.
+	reached map[string]int
+	names   int
+
+	// rush is nil before that phase.
+	rush *rush
+	// leasesEnd is when all reservations so far have expired; progressAt is when a statement last ended.
+	leasesEnd, progressAt time.Duration
 
 	trace  io.Writer
 	hash   hashWriter
@@ -61,6 +70,7 @@ type hashWriter interface {
 func newWorld(seed uint64, o Options) *world {
 	w := &world{
 		rng: rand.New(rand.NewPCG(seed, 0x51a0)), hash: fnv.New64a(), trace: o.Trace, faulty: true, cut: make(map[link]bool), directories: make(map[uint64]string),
+		reached: make(map[string]int),
 	}
 	w.plan = newPlan(w.rng)
 	if o.ClocksApart > 0 {
@@ -92,6 +102,14 @@ func newWorld(seed uint64, o Options) *world {
 	w.operators = newOperators(w, seed)
 	w.participants = append(slices.Clone(w.services), w.saga)
 	return w
+}
+
+func (w *world) reach(situation string) { w.reached[situation]++ }
+
+// newName returns a number that nothing else in the world has.
+func (w *world) newName() string {
+	w.names++
+	return strconv.Itoa(w.names)
 }
 
 // after has f run when d has passed.

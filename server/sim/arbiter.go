@@ -1,0 +1,42 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/coordinator"
+)
+
+// arbiter is the node that keeps the reservations: the first that runs, which with a log is the leader.
+func (w *world) arbiter() *node {
+	if i := slices.IndexFunc(w.nodes, func(n *node) bool { return n.up }); i >= 0 {
+		return w.nodes[i]
+	}
+	return nil
+}
+
+// askArbiter is coordinator.Config.Arbiter. Where messages are lost, so are links, and nodes disagree on the arbiter.
+func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.Head, done func(protocol.Message, ext.Head, error)) bool {
+	w, life, to := n.w, n.life, n.w.arbiter()
+	if !n.up || to == n || w.chance(2*w.plan.Loss) {
+		return false
+	}
+	w.reach("a node asks the arbiter")
+	n.pending++
+	open := true
+	finish := func(m protocol.Message, head ext.Head, err error) {
+		n.awake(func() {
+			if open && n.life == life {
+				open = false
+				n.pending--
+				done(m, head, err)
+			}
+		})
+	}
+	r := request{from: from, message: m, head: ext.Forwarded{ClientID: from.ClientID, Extended: from.Qiao}.Head(head), once: true}
+	to.request(r, func(m protocol.Message, head ext.Head) { finish(m, head, nil) })
+	w.after(r.wait()+time.Second, func() { finish(nil, nil, errNoAnswer) })
+	return true
+}

@@ -1,0 +1,54 @@
+package sim
+
+import (
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// deliverClaimed carries a call through a proxy that may repeat it. Each delivery claims the call at the coordinator,
+// and runs it only if it is the first.
+func (t *transaction) deliverClaimed(to participant, run func()) {
+	w, key, ran := t.w, t.w.newName(), false
+	arrive := func() {
+		if !to.running() {
+			return
+		}
+		to.query(request{
+			from: t.caller(), message: &protocol.GlobalLockQuery{XID: t.xid, ResourceID: to.resource()},
+			head: ext.Claim{Delivery: w.newName(), RequestKey: key}.Head(),
+		}, func(first bool) {
+			if !first {
+				return
+			}
+			if ran {
+				w.violate("I14", "%s: two deliveries run call %s", t.xid, key)
+			}
+			ran = true
+			run()
+		})
+	}
+	w.deliver(false, arrive)
+	if w.chance(0.5) {
+		w.after(w.between(0, patience)>>w.rng.IntN(10), arrive)
+	}
+}
+
+// isClaim reports whether a branch only records a claim. No participant here has branches that only read.
+func isClaim(b *storage.Branch) bool { return b.Status == protocol.BranchPhaseOneRDONLY }
+
+// answeredClaim checks that a delivery is told that it is the first exactly if its claim is the durable one.
+func (t *truth) answeredClaim(xid string, claim ext.Claim, first bool) {
+	durable := false
+	if r := t.records[xid]; r != nil {
+		for _, b := range r.branches {
+			durable = durable || isClaim(&b) && b.ApplicationData == claim.Delivery
+		}
+	}
+	if first != durable {
+		t.w.violate("I14", "%s: delivery %s was told that it is the first: %t, durable is: %t", xid, claim.Delivery, first, durable)
+	}
+	if !first {
+		t.w.reach("a second delivery is refused")
+	}
+}

@@ -1,0 +1,207 @@
+package sim
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+const (
+	// reservationLease is the coordinator's.
+	reservationLease = 10 * time.Second
+	// maxStall is how long a rush may go without a statement that ends. It allows for a rollback that first has to
+	// displace a waiter, but neither for a lease nor for rushWait: no time-out may stand in for a wake-up.
+	maxStall = 8 * time.Second
+	rushWait = time.Minute
+)
+
+// rush is a world's last phase, in which many writers want a few rows at once. Under faults a reservation promises
+// nothing, and any wait may time out. Without them the queue has to be exclusive, fair and prompt, on the very nodes
+// that have been through the faults.
+//
+// The methods that statements call do nothing on a nil rush.
+type rush struct {
+	w *world
+	// ordered: all take their rows in one order, so there is no deadlock.
+	ordered bool
+	// turns are the reservations that their holders have not yet used or given up.
+	turns []turn
+	// served are the transactions that have had a turn.
+	served map[string]bool
+}
+
+// turn is a reservation, wanted or granted.
+type turn struct {
+	xid, holder string
+	// rows tells for each row whether it is shared.
+	rows map[storage.RowKey]bool
+}
+
+func (w *world) turnOf(r request) turn {
+	m, e := r.message.(*protocol.GlobalLockQuery), ext.ParseReserve(r.head)
+	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}}
+	for _, row := range rowKeys(m.ResourceID, m.LockKey) {
+		t.rows[row] = w.plan.Log && slices.Contains(rowKeys(m.ResourceID, m.LockKey[:e.Shared]), row)
+	}
+	return t
+}
+
+func (t turn) conflicts(other turn) bool {
+	if t.holder == other.holder {
+		return false
+	}
+	for row, shares := range t.rows {
+		if otherShares, wants := other.rows[row]; wants && !(shares && otherShares) {
+			return true
+		}
+	}
+	return false
+}
+
+// runRush starts from a world at rest, and brings it to rest again.
+func (w *world) runRush() {
+	w.runUntil(max(w.now, w.leasesEnd))
+	r := &rush{w: w, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
+	w.logf("the rush begins; ordered: %t", r.ordered)
+	w.rush = r
+	rows := r.probe()
+	if len(rows) == 0 {
+		return
+	}
+	rows = rows[:min(len(rows), 2+w.rng.IntN(3))]
+	spread := w.between(0, 300*time.Millisecond)
+	for range 4 + w.rng.IntN(8) {
+		w.after(w.between(0, spread), r.newWriter(rows).begin)
+	}
+	for range 2 {
+		s := rows[w.rng.IntN(len(rows))]
+		w.after(w.between(0, spread), func() { s.at.(*database).visit(s.row) })
+	}
+	w.runUntil(w.now + spread)
+	for !w.atRest() && len(w.broken) == 0 {
+		w.runUntil(w.now + 100*time.Millisecond)
+		if w.now > w.progressAt+maxStall {
+			w.violate("liveness", "without faults, no statement has ended for %s", maxStall)
+		}
+	}
+	w.runUntil(w.now + time.Second) // for the last releases
+}
+
+// probe returns the rows that no failed rollback holds, and checks that the faults have left no reservation of them.
+func (r *rush) probe() (free []step) {
+	w := r.w
+	for _, d := range w.databases {
+		for row := range d.rows {
+			if w.truth.parkedHolds(d, row) {
+				continue
+			}
+			free = append(free, step{at: d, row: row})
+			s := d.newStatement("", row, func(bool) {})
+			s.reserve(s.allRows(), 0, func(granted bool) {
+				if !granted {
+					w.violate("liveness", "row %d of %s cannot be reserved, though nobody uses it", row, d.name)
+				}
+				s.fail()
+			})
+		}
+	}
+	w.runUntil(w.now + 100*time.Millisecond)
+	return free
+}
+
+// newWriter returns a transfer between two of the rows.
+func (r *rush) newWriter(rows []step) *transaction {
+	w := r.w
+	i, j := w.rng.IntN(len(rows)), w.rng.IntN(len(rows))
+	if w.plan.Counters {
+		j = max(j, min(1, len(rows)-1))
+	}
+	if r.ordered {
+		i, j = min(i, j), max(i, j)
+	}
+	first, second := rows[i], rows[j]
+	first.delta = 1
+	if w.rng.IntN(2) == 0 && !(r.ordered && i == j) { // two that upgrade a shared lock deadlock
+		first.delta = -1
+	}
+	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 { // most take from one counter, or they would seldom share it
+		first = step{rows[0].at, rows[0].row, -1}
+	}
+	second.delta = -first.delta
+	t := &transaction{w: w, number: len(w.transactions), qiao: true, steps: []step{first, second}, wants: commit}
+	if w.rng.IntN(4) == 0 {
+		t.wants = rollback
+	}
+	w.transactions = append(w.transactions, t)
+	return t
+}
+
+// allowsOther reports whether a statement may lock a row besides its own.
+func (r *rush) allowsOther(d *database, row int) bool {
+	return r == nil || !r.ordered && !r.w.truth.parkedHolds(d, row)
+}
+
+// endTurns forgets the turns of a holder, and reports whether it had one.
+func (r *rush) endTurns(holder string) bool {
+	if r == nil {
+		return false
+	}
+	before := len(r.turns)
+	r.turns = slices.DeleteFunc(r.turns, func(t turn) bool { return t.holder == holder })
+	return len(r.turns) < before
+}
+
+// answered checks the answer to a reservation as it leaves the node that has the queue. id is its place of arrival.
+func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
+	w, t := r.w, r.w.turnOf(q)
+	switch {
+	case granted:
+		r.checkExclusive(t)
+		r.checkFair(n, id, t)
+		r.turns, r.served[t.xid] = append(r.turns, t), t.xid != ""
+	case conflict.Deadlock != "":
+		w.reach("a deadlock is broken")
+		if r.ordered {
+			w.violate("queue", "rows are taken in order, yet %s", conflict.Deadlock)
+		}
+	case q.wait() == 0:
+	case q.message.(*protocol.GlobalLockQuery).ApplicationData == holdsLocks: // it may have had to yield to a rollback
+	default:
+		w.violate("queue", "%s could wait, and was refused: %s", t.xid, conflict.Message)
+	}
+}
+
+// checkExclusive checks that the rows of a turn are free, shared, or about to be released by a commit.
+func (r *rush) checkExclusive(t turn) {
+	w := r.w
+	if i := slices.IndexFunc(r.turns, t.conflicts); i >= 0 {
+		w.violate("queue", "%q and %q have their turn at the same row", t.xid, r.turns[i].xid)
+	}
+	for _, row := range slices.Sorted(maps.Keys(t.rows)) {
+		switch held := w.truth.holder(t.xid, row); {
+		case held == nil:
+		case held.Shared && t.rows[row]:
+			w.reach("a row is shared")
+		case w.plan.Log && !held.Shared && w.truth.about(held.XID).asked[commit]:
+			w.reach("a commit hands its row off")
+		default:
+			w.violate("queue", "%q has its turn at %q, which %s has locked", t.xid, row, held.XID)
+		}
+	}
+}
+
+// checkFair checks that a transaction for which nobody can be waiting has overtaken no earlier reservation.
+func (r *rush) checkFair(n *node, id uint64, t turn) {
+	if record := r.w.truth.records[t.xid]; r.served[t.xid] || record != nil && len(record.branches) > 0 {
+		return
+	}
+	for _, earlier := range slices.Sorted(maps.Keys(n.unanswered)) {
+		if q := n.unanswered[earlier]; earlier < id && q.reserves() && t.conflicts(r.w.turnOf(q)) {
+			r.w.violate("queue", "%q has overtaken %+v", t.xid, q.message)
+		}
+	}
+}

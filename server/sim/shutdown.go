@@ -1,0 +1,67 @@
+package sim
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"time"
+)
+
+// drained has the coordinator refuse new transactions, and reports whether no request is under way.
+func (n *node) drained() bool {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel() // so that Drain looks once
+	return n.coordinator.Drain(ctx) == nil
+}
+
+// shutDown stops the process in order, as SIGTERM does, with a deadline for draining.
+func (n *node) shutDown(deadline time.Duration) {
+	w, life := n.w, n.life
+	if n.stillUntil > w.now || !n.drained() && w.now < deadline {
+		w.after(20*time.Millisecond, func() {
+			if n.life == life {
+				n.shutDown(deadline)
+			}
+		})
+		return
+	}
+	n.close()
+	n.crash()
+}
+
+// close closes the coordinator, which has to answer every request. Close blocks while the store or a task is at work,
+// and the world has one thread: in that case nothing happens, and the caller's stop is a crash.
+func (n *node) close() {
+	if !n.up || n.pending > 0 || len(n.tasks) > 0 || n.member != nil && !n.member.idle() || len(n.w.broken) > 0 {
+		return
+	}
+	answers := map[uint64]func(){}
+	n.lastAnswers = answers
+	n.coordinator.Close()
+	n.lastAnswers = nil
+	for _, id := range slices.Sorted(maps.Keys(answers)) {
+		n.w.reach("a closing node answers a waiter")
+		answers[id]()
+	}
+	n.checkAnswered()
+}
+
+func (n *node) checkAnswered() {
+	for _, id := range slices.Sorted(maps.Keys(n.unanswered)) {
+		n.w.violate("answers", "node %d never answered %T%+[2]v", n.index, n.unanswered[id].message)
+	}
+}
+
+// checkIdle checks that a node of a world at rest has nothing left to wait for.
+func (n *node) checkIdle() {
+	n.checkAnswered()
+	if !n.up {
+		return
+	}
+	if waits := n.coordinator.Trouble().Waits; len(waits) > 0 {
+		n.w.violate("liveness", "node %d tells operators of waits that have ended: %+v", n.index, waits)
+	}
+	if stats := n.coordinator.Stats(); !n.drained() || stats.Ticking+stats.OrdersWaiting > 0 {
+		n.w.violate("liveness", "node %d cannot drain; %d ticks and %d phase-two requests wait", n.index, stats.Ticking, stats.OrdersWaiting)
+	}
+}

@@ -1,0 +1,235 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/coordinator"
+)
+
+// The SDK's default waits: for a turn, and for global locks while it holds local ones.
+const (
+	queueWait = 3 * time.Second
+	holdWait  = 100 * time.Millisecond
+)
+
+// localLockWait is the database's time-out for the lock of a row.
+const localLockWait = 500 * time.Millisecond
+
+// holdsLocks is the application data of a caller that keeps local locks while it waits.
+const holdsLocks = `{"` + protocol.DataAutoCommit + `":false}`
+
+// statement is a change of one row as the Go SDK makes it: it queues for its rows without local locks, runs in the
+// database, and registers its branch.
+type statement struct {
+	d     *database
+	xid   string
+	row   int
+	delta int64
+	// other is the lock key of a second row that it only locks, or empty.
+	other string
+	// explicit: the application has begun the local transaction, and reads the other row after it has changed the first.
+	explicit bool
+	// holder names the present local transaction.
+	holder   string
+	locked   bool
+	deadline time.Duration
+	done     func(ok bool)
+}
+
+func (d *database) newStatement(xid string, row int, done func(bool)) *statement {
+	s := &statement{d: d, xid: xid, row: row, deadline: d.w.now + queueWait, holder: d.w.newName(), done: done}
+	if d.w.rush != nil {
+		s.deadline = d.w.now + rushWait
+	}
+	d.statements = append(d.statements, s)
+	return s
+}
+
+// execute is work for a client that reserves.
+func (d *database) execute(t *transaction, row int, delta int64, done func(bool)) {
+	w := d.w
+	s := d.newStatement(t.xid, row, done)
+	s.delta, s.explicit = delta, w.rng.IntN(2) == 0
+	if other := w.rng.IntN(min(len(d.rows), 3)); w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
+		s.other = lockKey(other)
+	}
+	if !s.explicit && w.plan.Log { // the registration itself sees the queue
+		s.run()
+		return
+	}
+	s.reserve(s.firstRows(), 0, func(granted bool) {
+		if granted {
+			s.run()
+		} else {
+			s.queue()
+		}
+	})
+}
+
+// visit reserves a row outside of global transactions, so that no decision ends the reservation.
+func (d *database) visit(row int) {
+	s := d.newStatement("", row, func(bool) {})
+	s.reserve(s.allRows(), s.timeLeft(), func(bool) {
+		switch {
+		case d.w.chance(0.3): // only the lease ends it
+		case d.w.rng.IntN(2) == 0:
+			s.release(protocol.ReleaseHolder)
+		default:
+			s.release(protocol.ReleaseConnection)
+		}
+		s.end(true)
+	})
+}
+
+func lockKey(row int) string { return fmt.Sprint("account:", row) }
+
+func (s *statement) allRows() string {
+	if s.other == "" {
+		return lockKey(s.row)
+	}
+	return lockKey(s.row) + ";" + s.other
+}
+
+// firstRows are those that it knows before it runs.
+func (s *statement) firstRows() string {
+	if s.explicit {
+		return lockKey(s.row)
+	}
+	return s.allRows()
+}
+
+// shared is the shared prefix of one of its lock keys.
+func (s *statement) shared(key string) int {
+	if key == s.other || !s.d.isDebit(s.delta) {
+		return 0
+	}
+	return len(lockKey(s.row))
+}
+
+func (s *statement) timeLeft() time.Duration { return max(s.deadline-s.d.w.now, 0) }
+
+// hint tells the coordinator whether the statement keeps its local lock if it has to wait.
+func (s *statement) hint() string {
+	if s.explicit && s.locked {
+		return holdsLocks
+	}
+	return ""
+}
+
+// ask sends a lock query. Each local transaction has a connection of its own, which can end alone.
+func (s *statement) ask(key string, head ext.Head, answered func(lockable bool)) {
+	s.d.query(request{
+		from: coordinator.Caller{ClientID: "rm:10.0.1.1:" + s.holder, Qiao: true}, head: head,
+		message: &protocol.GlobalLockQuery{XID: s.xid, Type: protocol.TypeAT, ResourceID: s.d.name, LockKey: key, ApplicationData: s.hint()},
+	}, answered)
+}
+
+func (s *statement) reserve(key string, wait time.Duration, answered func(granted bool)) {
+	s.ask(key, ext.Reserve{Holder: s.holder, Wait: ext.MillisOf(wait), Shared: s.shared(key)}.Head(), answered)
+}
+
+func (s *statement) release(scope string) {
+	s.d.w.rush.endTurns(s.holder)
+	s.ask("", ext.Release{Scope: scope, Holder: s.holder}.Head(), func(bool) {})
+}
+
+// queue restarts the statement when it is its turn. If that does not come, it may run all the same.
+func (s *statement) queue() {
+	s.d.w.reach("a statement restarts")
+	s.unlock()
+	s.holder = s.d.w.newName()
+	s.reserve(s.firstRows(), s.timeLeft(), func(granted bool) {
+		if granted || s.explicit && s.d.w.chance(0.5) {
+			s.run()
+		} else {
+			s.fail()
+		}
+	})
+}
+
+func (s *statement) run() { s.lock(s.d.w.now + localLockWait) }
+
+// lock waits for the row in the database, and goes on.
+func (s *statement) lock(until time.Duration) {
+	d, w := s.d, s.d.w
+	switch {
+	case d.locked[s.row] && w.now < until:
+		w.after(w.between(time.Millisecond, 30*time.Millisecond), d.alive(func() { s.lock(until) }))
+	case d.locked[s.row]:
+		s.fail()
+	case w.rng.IntN(25) == 0 && (w.faulty || w.plan.Log):
+		// The service hangs, and the rollback ends its turn. On a shared store that may be left to the lease.
+		w.rush.endTurns(s.holder)
+		s.end(false)
+	default:
+		d.locked[s.row], s.locked = true, true
+		if s.explicit && s.other != "" {
+			s.readOther()
+		} else {
+			s.register()
+		}
+	}
+}
+
+// readOther is a SELECT … FOR UPDATE in a transaction that cannot restart.
+func (s *statement) readOther() {
+	s.reserve(s.other, s.timeLeft(), s.orFail(func() {
+		s.ask(s.other, ext.CheckRows{Wait: ext.MillisOf(holdWait)}.Head(), s.orFail(s.register))
+	}))
+}
+
+func (s *statement) orFail(next func()) func(bool) {
+	return func(ok bool) {
+		if ok {
+			next()
+		} else {
+			s.fail()
+		}
+	}
+}
+
+func (s *statement) register() {
+	d := s.d
+	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: s.allRows(), ApplicationData: s.hint()}
+	e := ext.Register{RequestKey: s.holder, Wait: ext.MillisOf(0), Shared: s.shared(m.LockKey)}
+	if s.explicit {
+		e.Wait = ext.MillisOf(holdWait)
+	}
+	hadTurn := d.w.rush.endTurns(s.holder)
+	d.registerWith(e, m, func(r *protocol.BranchRegisterResult) {
+		switch {
+		case r != nil && r.Code == protocol.ResultSuccess:
+			s.locked = false
+			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID))
+		case hadTurn:
+			d.w.violate("queue", "%s had its turn at %s, and its registration failed: %+v", s.xid, m.LockKey, r)
+			s.fail()
+		case r != nil && r.Exception == protocol.ExceptionLockKeyConflict && !s.explicit && s.timeLeft() > 0:
+			s.queue()
+		default:
+			s.fail()
+		}
+	})
+}
+
+func (s *statement) unlock() {
+	if s.locked {
+		s.d.locked[s.row], s.locked = false, false
+	}
+}
+
+func (s *statement) fail() {
+	s.unlock()
+	s.release(protocol.ReleaseHolder)
+	s.end(false)
+}
+
+func (s *statement) end(ok bool) {
+	s.d.statements = slices.DeleteFunc(s.d.statements, func(other *statement) bool { return other == s })
+	s.d.w.progressAt = s.d.w.now
+	s.done(ok)
+}
