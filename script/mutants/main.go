@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -55,14 +56,8 @@ func run(ctx context.Context, words []string, out io.Writer) error {
 	defer os.RemoveAll(dir)
 	b := &bench{root: root, dir: dir}
 	began := time.Now()
-	if err := checkSuites(ctx, b, chosen, out); err != nil {
-		return err
-	}
 	verdicts, err := tryAll(ctx, b, chosen, out)
-	if err != nil {
-		return err
-	}
-	return report(out, chosen, verdicts, time.Since(began))
+	return errors.Join(err, report(out, chosen, verdicts, time.Since(began)))
 }
 
 func choose(all []mutant, words []string) []mutant {
@@ -89,23 +84,6 @@ func moduleRoot(ctx context.Context) (string, error) {
 	return filepath.Dir(strings.TrimSpace(string(mod))), nil
 }
 
-// checkSuites runs each suite once without a mutant.
-func checkSuites(ctx context.Context, b *bench, mutants []mutant, out io.Writer) error {
-	done := make(map[string]bool)
-	for _, m := range mutants {
-		key := strings.Join(m.suite, " ")
-		if done[key] {
-			continue
-		}
-		done[key] = true
-		if err := b.sound(ctx, m.suite); err != nil {
-			return err
-		}
-		fmt.Fprintf(out, "passes without a mutant: %s\n", key)
-	}
-	return nil
-}
-
 // tryAll tries the mutants, some at once, and says how each went.
 func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]verdict, error) {
 	verdicts := make([]verdict, len(mutants))
@@ -121,7 +99,7 @@ func tryAll(ctx context.Context, b *bench, mutants []mutant, out io.Writer) ([]v
 				mu.Lock()
 				if err != nil {
 					failed = append(failed, err)
-					v.by = "no verdict"
+					v.by, _, _ = strings.Cut(fmt.Sprint("NO VERDICT: ", cmp.Or(errors.Unwrap(err), err)), "\n")
 				}
 				verdicts[i] = v
 				tried++

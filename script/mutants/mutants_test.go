@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"strings"
 	"testing"
@@ -70,7 +71,32 @@ func TestNoVerdict(t *testing.T) {
 	m = changeOf("phase.go", "no such line\n", "")
 	_, err = b.try(t.Context(), 0, &m)
 	require.ErrorContains(t, err, "at 0 places")
-	require.ErrorContains(t, b.sound(t.Context(), []string{"./server/txn", "-run", "TestNoSuch"}), "runs no test")
+	_, err = b.runOriginal(t.Context(), []string{"./server/txn", "-run", "TestNoSuch"})
+	require.ErrorContains(t, err, "runs no test")
+}
+
+func TestABusyMachineCatchesNothing(t *testing.T) {
+	const passes, fails = "", "--- FAIL: TestWaits (9s)\n"
+	for name, test := range map[string]struct {
+		runs   []string // with the mutant, without, and with it
+		caught bool
+	}{
+		"fails with the mutant only": {[]string{fails, passes, fails}, true},
+		"fails once":                 {[]string{fails, passes, passes}, false},
+		"always fails":               {[]string{fails, fails, fails}, false},
+		"times out":                  {[]string{fails, passes, "panic: test timed out after 10m0s\n"}, false},
+		"runs out of memory":         {[]string{"fatal error: runtime: out of memory\n", passes, fails}, false},
+		"is killed":                  {[]string{"some log line\n", passes, fails}, false},
+	} {
+		next := func([]string) (output string, err error) {
+			if output, test.runs = test.runs[0], test.runs[1:]; output != passes {
+				err = checkFailure(output, errors.New("exit status 2"))
+			}
+			return output, err
+		}
+		v, _ := judge([]string{"./p"}, next, next)
+		require.Equal(t, test.caught, v.caught, name)
+	}
 }
 
 func changeOf(file, old, changed string) mutant {

@@ -6,23 +6,28 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 // suiteTimeout is for one run of one suite. The suites take seconds, and minutes on a busy machine; a mutant
-// that makes one hang is not seen by a check, and counts as not caught.
+// that makes one hang is not seen by a check, and gets no verdict.
 const suiteTimeout = 10 * time.Minute
 
 // bench is where suites are built and run.
 type bench struct {
 	root string // the module's
 	dir  string // for files that go when all is done
+	// originals has, for each binary without a mutant, the function that builds it once.
+	originals sync.Map
 }
 
 // verdict is what a suite said to a mutant.
@@ -34,7 +39,7 @@ type verdict struct {
 }
 
 // try builds the suite with the mutant and runs it. The error says that there
-// is no verdict: the mutant does not fit, or does not compile.
+// is no verdict: the mutant does not fit, or does not compile, or the suite cannot be trusted.
 func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error) {
 	began := time.Now()
 	source, err := m.source(b.root)
@@ -54,39 +59,66 @@ func (b *bench) try(ctx context.Context, number int, m *mutant) (verdict, error)
 	); err != nil {
 		return verdict{}, err
 	}
-	output, err := b.run(ctx, base+".test", m.suite, "-overlay", base+".json")
+	defer os.Remove(base + ".test")
+	var v verdict
+	if err = b.build(ctx, base+".test", m.suite[0], "-overlay", base+".json"); err == nil {
+		v, err = judge(m.suite,
+			func(suite []string) (string, error) { return b.run(ctx, base+".test", suite) },
+			func(suite []string) (string, error) { return b.runOriginal(ctx, suite) })
+	}
 	if err != nil {
 		return verdict{}, fmt.Errorf("mutant %q: %w", m.name, err)
 	}
-	v := verdict{by: "NOT CAUGHT", took: time.Since(began)}
-	switch {
-	case strings.Contains(output, "panic: test timed out"):
-		v.by = fmt.Sprintf("NOT CAUGHT: still running after %s", suiteTimeout)
-	case output != "":
-		v.caught, v.by = true, complaint(output)
-	}
+	v.took = time.Since(began)
 	return v, nil
 }
 
-// sound checks that a suite passes without any mutant: one that always fails
-// catches nothing.
-func (b *bench) sound(ctx context.Context, suite []string) error {
-	output, err := b.run(ctx, filepath.Join(b.dir, "sound.test"), suite)
-	if err == nil && output != "" {
-		err = fmt.Errorf("%s fails without a mutant:\n%s", strings.Join(suite, " "), output)
+// runner runs a suite. It returns what the suite printed when it failed, and nothing when it passed.
+type runner func(suite []string) (string, error)
+
+// judge counts a failure as a catch only if the suite then passes without the mutant, and fails with it again. A suite
+// that always fails, or does so because the machine is busy, catches nothing.
+func judge(suite []string, mutated, original runner) (verdict, error) {
+	output, err := mutated(suite)
+	if err != nil || output == "" {
+		return verdict{by: "NOT CAUGHT"}, err
 	}
-	return err
+	if m := replayLine.FindStringSubmatch(output); m != nil {
+		suite = append(slices.Clone(suite), "-seed", m[1])
+	}
+	switch control, err := original(suite); {
+	case err != nil:
+		return verdict{}, err
+	case control != "":
+		return verdict{}, fmt.Errorf("%s fails without a mutant:\n%s", strings.Join(suite, " "), control)
+	}
+	if again, err := mutated(suite); err != nil || again == "" {
+		return verdict{by: "NOT CAUGHT: only the first of two runs failed, at " + complaint(output)}, err
+	}
+	return verdict{caught: true, by: complaint(output)}, nil
 }
 
-// run builds a suite as binary and runs it. It returns what the suite printed
-// when it failed, and nothing when it passed.
-func (b *bench) run(ctx context.Context, binary string, suite []string, flags ...string) (string, error) {
-	build := exec.CommandContext(ctx, "go", append(append([]string{"test", "-c", "-ldflags=-s -w", "-o", binary}, flags...), suite[0])...)
+// runOriginal runs a suite without a mutant. Each package is built once.
+func (b *bench) runOriginal(ctx context.Context, suite []string) (string, error) {
+	binary := filepath.Join(b.dir, url.PathEscape(suite[0])+".test")
+	built, _ := b.originals.LoadOrStore(binary, sync.OnceValue(func() error { return b.build(ctx, binary, suite[0]) }))
+	if err := built.(func() error)(); err != nil {
+		return "", err
+	}
+	return b.run(ctx, binary, suite)
+}
+
+func (b *bench) build(ctx context.Context, binary, pkg string, flags ...string) error {
+	build := exec.CommandContext(ctx, "go", slices.Concat([]string{"test", "-c", "-vet=off", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})...)
 	build.Dir = b.root
 	if output, err := build.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("build %s: %w\n%s", suite[0], err, output)
+		return fmt.Errorf("build %s: %w\n%s", pkg, err, output)
 	}
-	defer os.Remove(binary)
+	return nil
+}
+
+// run is a runner for a suite's binary.
+func (b *bench) run(ctx context.Context, binary string, suite []string) (string, error) {
 	args := []string{"-test.failfast", "-test.timeout", suiteTimeout.String()}
 	for _, a := range suite[1:] {
 		if a == "-run" {
@@ -107,13 +139,27 @@ func (b *bench) run(ctx context.Context, binary string, suite []string, flags ..
 	if !errors.As(err, &failed) || ctx.Err() != nil {
 		return "", fmt.Errorf("run %s: %w", suite[0], errors.Join(ctx.Err(), err))
 	}
-	return string(output), nil
+	return string(output), checkFailure(string(output), failed)
+}
+
+// checkFailure returns an error for a suite that has run out of time or resources, or was killed.
+func checkFailure(output string, exit error) error {
+	if line := exhaustedLine.FindString(output); line != "" {
+		return fmt.Errorf("the suite did not finish: %s", line)
+	}
+	if complaint(output) == "" {
+		return fmt.Errorf("the suite ended without a failed test: %w\n%s", exit, output)
+	}
+	return nil
 }
 
 var (
 	seedLine  = regexp.MustCompile(`seed (\d+): .*\n\s+at (.*)`)
 	testLine  = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
 	panicLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
+	// replayLine names the one world of the simulator that has to run again.
+	replayLine    = regexp.MustCompile(`replay: go test \./server/sim -run TestSeeds -seed (\d+)`)
+	exhaustedLine = regexp.MustCompile(`(?m)^(panic: test timed out|fatal error: .*(out of|cannot allocate) memory|runtime: failed to create new OS thread).*`)
 )
 
 // complaint finds in a suite's output what it saw first.
