@@ -29,7 +29,7 @@ func TestMutantsAreCaught(t *testing.T) {
 		{"a rollback is ordered as a commit", OrdersSwapped, 4, 50},
 		{"a commit is answered with the true status", TrueStatusToJava, 2, 200},
 		{"outcomes are forgotten", OutcomesForgotten, 4, 50},
-		{"evidence is dropped", EvidenceDropped, 29, 200},
+		{"evidence is dropped", EvidenceDropped, 116, 200},
 		{"a dirty rollback is tried again", DirtyRetried, 29, 200},
 	} {
 		t.Run(m.name, func(t *testing.T) {
