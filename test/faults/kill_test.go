@@ -234,7 +234,20 @@ func kills(mode string, commit bool) []kill {
 	}{{"debit", debitOf}, {"credit", creditOf}} {
 		all = append(all, killsOfRM(rm.name, rm.victim, mode, commit)...)
 	}
-	return append(all, killsOfCoordinator(mode, commit)...)
+	all = append(all, killsOfCoordinator(mode, commit)...)
+	if mode == modeAT {
+		all = append(all, killWithReservation("debit", debitOf, rolledBack), killWithReservation("coordinator", coordinatorOf, ""))
+	}
+	return all
+}
+
+// killWithReservation kills a process when the debit side has its turn at a row, which is stored nowhere.
+func killWithReservation(name string, victim func(*bank) *process, want string) kill {
+	name += " " + afterReserve
+	return kill{
+		name: name, moment: name, undecided: true, victim: victim, timeout: ample, want: want,
+		arm: func(b *bank, die func()) { b.arm(b.debit, afterReserve, 1, die) },
+	}
 }
 
 func killsOfTM(commit bool) []kill {

@@ -25,6 +25,8 @@ import (
 // Steps of a resource manager. The local commit of phase two, where it has one,
 // is the second that the process reaches.
 const (
+	beforeQueueing    = "before a restarted statement queues"
+	afterReserve      = "after the rows are reserved"
 	beforeRegister    = "before the branch is registered"
 	afterRegister     = "after the branch is registered"
 	beforeLocalCommit = "before the local commit"
@@ -76,7 +78,7 @@ func newParticipant(ctx context.Context, c rm.Coordinator, cfg roleConfig, steps
 	}
 	inner = steppingConnector{inner, steps}
 	coordinator := steppingCoordinator{c, steps, cfg.Silent}
-	protected, err := datasource.Wrap(ctx, coordinator, inner, datasource.Config{Driver: cfg.Driver, DSN: cfg.DSN, BusyWait: patience})
+	protected, err := datasource.Wrap(ctx, coordinator, inner, datasource.Config{Driver: cfg.Driver, DSN: cfg.DSN, BusyWait: patience, LockWait: patience})
 	if err != nil {
 		return nil, err
 	}
@@ -186,12 +188,29 @@ func execute(ctx context.Context, tx *sql.Tx, query string, args ...any) error {
 	return err
 }
 
-// steppingCoordinator reports the steps around a registration, and those around
+// steppingCoordinator reports the steps around a reservation and a registration, and those around
 // the orders of the resources that are registered through it.
 type steppingCoordinator struct {
 	rm.Coordinator
 	steps  *failpoints
 	silent bool
+}
+
+func (c steppingCoordinator) Unwrap() rm.Coordinator { return c.Coordinator }
+
+func (c steppingCoordinator) ReserveLocks(ctx context.Context, r rm.Reservation) error {
+	if r.Wait > 0 && !r.HoldsLocks {
+		c.steps.reach(beforeQueueing)
+	}
+	err := c.Coordinator.(rm.LockReserver).ReserveLocks(ctx, r)
+	if err == nil {
+		c.steps.reach(afterReserve)
+	}
+	return err
+}
+
+func (c steppingCoordinator) ReleaseLocks(ctx context.Context, r rm.Reservation) {
+	c.Coordinator.(rm.LockReserver).ReleaseLocks(ctx, r)
 }
 
 func (c steppingCoordinator) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {

@@ -1,0 +1,79 @@
+//go:build linux
+
+package faults
+
+import (
+	"cmp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// TestKillWhileAWriterQueues has one transfer hold an account, and kills a process when the statement of a second has
+// rolled back and waits for its turn.
+func TestKillWhileAWriterQueues(t *testing.T) {
+	testenv.Integration(t)
+	t.Parallel()
+	b := newBank(t, testenv.MariaDB(t))
+	for _, test := range []struct {
+		name   string
+		victim *process
+		// want is the outcome of the second transfer, or "" if it may have either.
+		want string
+	}{
+		{"coordinator", b.coordinator, ""},
+		{"debit", b.debit, rolledBack},
+		{"nobody", nil, committed},
+	} {
+		for _, commit := range []bool{true, false} {
+			if !t.Run(test.name+", the holder to be "+asked(commit), func(t *testing.T) { b.contend(t, commit, test.victim, test.want) }) {
+				return // what follows would fail for this reason
+			}
+		}
+	}
+}
+
+func (b *bank) contend(t *testing.T, commit bool, victim *process, want string) {
+	holder, waiter := b.newOrder(modeAT, commit, ample), b.newOrder(modeAT, true, ample)
+	waiter.Legs[0].Move.Account = holder.Legs[0].Move.Account
+	holds, queues, decides := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	decide := sync.OnceFunc(func() { close(decides) })
+	defer decide()
+	placeUntil := func(o order, step <-chan struct{}) <-chan told {
+		answered := make(chan told, 1)
+		go func() { answered <- b.place(o) }()
+		select {
+		case <-step:
+		case <-time.After(patience):
+			t.Fatalf("the step was never reached; the transfer: %+v", <-answered)
+		}
+		return answered
+	}
+
+	b.arm(b.tm, beforeDecision, 1, func() {
+		close(holds)
+		<-decides
+	})
+	holderEnds := placeUntil(holder, holds)
+	b.arm(b.debit, beforeQueueing, 1, func() {
+		b.relay.Set(relay.Trap{Message: protocol.TypeGlobalLockQuery, Nth: 1, Fate: relay.Delivered, Act: func() { close(queues) }})
+	})
+	waiterEnds := placeUntil(waiter, queues)
+	if victim != nil {
+		victim.kill()
+		victim.start()
+	}
+	decide()
+	first, second := <-holderEnds, <-waiterEnds
+	b.settle(t)
+	b.verify(t, holder, first, asked(commit))
+	// The audit has compared the books with this. The coordinator may have lost the begin, and so have no status.
+	require.NotEqual(t, unknown, second.Outcome, second.Error)
+	require.Equal(t, cmp.Or(want, second.Outcome), second.Outcome, second.Error)
+}
