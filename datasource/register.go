@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -97,7 +98,7 @@ func (d *registeredDriver) Open(dsn string) (driver.Conn, error) {
 	c.source.pin.Do(func() { first = true })
 	if !first {
 		defer c.Close()
-	} else if client, ok := d.coordinator.(interface{ AfterClose(func()) }); ok {
+	} else if client := capability.Of(d.coordinator).Closer; client != nil {
 		client.AfterClose(func() { _ = c.Close() })
 	}
 	return c.Connect(context.Background())

@@ -174,6 +174,10 @@ type HoldingAwaiter interface {
 }
 
 // Coordinator is a resource manager's interface to the transaction coordinator. client implements it over the wire.
+//
+// A wrapper, as for metrics, hides the optional interfaces of this package, and with them the queue for rows. To keep
+// them, give it a method Unwrap() Coordinator. Calls of those that the wrapper lacks then bypass it, so one that
+// changes resource ids or lock keys must implement them itself.
 type Coordinator interface {
 	// RegisterResource makes the resource known on every coordinator, now and
 	// after each reconnection. It returns when one connected coordinator

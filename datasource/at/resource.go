@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
@@ -90,6 +91,7 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
 	source := &exec.Source{
 		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
+		Optional:   capability.Of(cfg.Coordinator),
 		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
 		BareDeadlockErrors: cfg.BareDeadlockErrors,
@@ -162,6 +164,10 @@ func (r *Resource) probe(ctx context.Context) error {
 
 // warn says what the database hides from this user, which writes no rollback undoes, and which counters will not share their rows.
 func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
+	if missing := r.source.Optional.Missing; missing != nil {
+		log.Warn("the coordinator lacks optional interfaces of package rm, so writers may fail where they would queue for a row or share it",
+			"coordinator", fmt.Sprintf("%T", r.cfg.Coordinator), "missing", strings.Join(missing, ","), "remedy", capability.Remedy)
+	}
 	_ = r.pool.Do(ctx, func(s *sidepool.Session) error {
 		for _, name := range strings.FieldsFunc(r.cfg.Counters, func(c rune) bool { return c == ',' || unicode.IsSpace(c) }) {
 			parts := strings.Split(".."+name, ".") // the schema is optional

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/rm"
@@ -53,9 +54,9 @@ func (r *Resource) newATGuard(ctx context.Context, x string) (*atGuard, error) {
 	if !r.cfg.BesideAT || ctx.Value(noIsolationKey{}) != nil {
 		return nil, nil
 	}
-	checker, ok := r.cfg.Coordinator.(rm.TableChecker)
-	if !ok {
-		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, rm.ErrNoTableLocks)
+	checker := capability.Of(r.cfg.Coordinator).TableChecker
+	if checker == nil {
+		return nil, fmt.Errorf("%w: %w; %s", ErrNotIsolated, rm.ErrNoTableLocks, capability.Remedy)
 	}
 	if err := checker.CheckTables(ctx, x, r.cfg.ResourceID, nil); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotIsolated, err)

@@ -10,7 +10,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/rm"
 )
 
 // autocommit runs work in a local transaction of its own, and again while other global transactions hold its rows or the
@@ -26,7 +25,7 @@ func (c *Conn) autocommit(ctx context.Context, scope Scope, work func(*Tx) error
 		return t.Commit(ctx)
 	}
 	s := c.source
-	_, queues := s.Coordinator.(rm.LockAwaiter)
+	queues := s.Optional.Awaiter != nil
 	retry := func(err error) bool { return canWait(err) || c.dialect.Classify(err).Is(dialect.Deadlock) }
 	var taken *takenRows
 	var waitCtx context.Context
@@ -69,7 +68,7 @@ func (c *Conn) autocommit(ctx context.Context, scope Scope, work func(*Tx) error
 
 // awaitTurn waits for the rows that an earlier attempt did not get, and reserves them for the next one where it can.
 func (s *Source) awaitTurn(ctx context.Context, next *Tx, taken *takenRows, wait time.Duration) error {
-	if supported, _ := s.reservations(); supported && next.scope.XID != "" {
+	if supported, _ := s.Optional.Reservations(); supported && next.scope.XID != "" {
 		next.locker = locker{tx: next, source: s}
 		err := next.locker.reserve(ctx, taken.keys, wait)
 		if err != nil {
@@ -79,5 +78,5 @@ func (s *Source) awaitTurn(ctx context.Context, next *Tx, taken *takenRows, wait
 			return err
 		}
 	}
-	return s.Coordinator.(rm.LockAwaiter).AwaitLocks(ctx, taken.xid, protocol.TypeAT, s.ResourceID, taken.keys.text, wait)
+	return s.Optional.Awaiter.AwaitLocks(ctx, taken.xid, protocol.TypeAT, s.ResourceID, taken.keys.text, wait)
 }

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
-	"github.com/qiao-tx/qiao/rm"
 )
 
 // lockKey names rows to the coordinator. Those within its first shared bytes need only shared locks.
@@ -39,8 +38,8 @@ func (s *step) isDebit(ctx context.Context) bool {
 	if ok, _ := s.Debit(); !ok || !s.tx.implicit && time.Now().UnixNano() < s.journal.source.exclusiveUntil.Load() {
 		return false
 	}
-	c, ok := s.journal.source.Coordinator.(rm.LockSharer)
-	return ok && c.SharesLocks(ctx)
+	c := s.journal.source.Optional.Sharer
+	return c != nil && c.SharesLocks(ctx)
 }
 
 // exclusiveFor is how long explicit transactions do without shared locks after suspendSharing.

@@ -75,7 +75,7 @@ func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err erro
 func (l *locker) awaitFree(ctx context.Context, keys string) error {
 	x := cmp.Or(l.tx.scope.XID, xid.Owner(ctx), l.owner)
 	return l.holding(ctx, x, lockKey{text: keys}, func(wait time.Duration) error {
-		if c, ok := l.source.Coordinator.(rm.HoldingAwaiter); ok {
+		if c := l.source.Optional.HoldingAwaiter; c != nil {
 			return c.AwaitLocksHolding(ctx, x, protocol.TypeAT, l.source.ResourceID, keys, wait)
 		}
 		return l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys)

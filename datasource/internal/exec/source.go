@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
@@ -23,7 +24,9 @@ type Source struct {
 	ResourceID  string
 	Dialect     dialect.Dialect
 	Coordinator rm.Coordinator
-	UndoLog     *undolog.Log
+	// Optional has the Coordinator's optional interfaces.
+	Optional capability.Set
+	UndoLog  *undolog.Log
 	// Side is for reads that must stay out of the application's transaction.
 	Side *sidepool.Pool
 	Log  *slog.Logger

@@ -12,19 +12,10 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// reservations reports whether the coordinator queues writers, and whether a registration would pass that queue unseen.
-func (s *Source) reservations() (supported, bypassed bool) {
-	if c, ok := s.Coordinator.(interface{ Reservations() (bool, bool) }); ok {
-		return c.Reservations()
-	}
-	_, supported = s.Coordinator.(rm.LockReserver)
-	return supported, false
-}
-
 func (l *locker) startStatement(st *sqlparse.Statement) {
 	l.deadline, l.queues = time.Now().Add(l.source.QueueWait), false
 	if l.tx.scope.XID != "" && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
-		supported, bypassed := l.source.reservations()
+		supported, bypassed := l.source.Optional.Reservations()
 		l.queues = supported && (!l.tx.implicit || bypassed) // else the registration is the claim
 	}
 }
@@ -45,7 +36,7 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 	if keys.text == "" || l.reserved[keys] {
 		return nil
 	}
-	err := l.source.Coordinator.(rm.LockReserver).ReserveLocks(ctx, rm.Reservation{
+	err := l.source.Optional.Reserver.ReserveLocks(ctx, rm.Reservation{
 		XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared,
 		Holder: l.holder(), Wait: wait, HoldsLocks: !l.canLetGo(),
 	})

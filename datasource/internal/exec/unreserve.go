@@ -107,7 +107,7 @@ func (l *locker) releaseHolders(grants []grant) {
 }
 
 func (l *locker) releaseHolder(holder string) {
-	l.source.Coordinator.(rm.LockReserver).ReleaseLocks(context.Background(),
+	l.source.Optional.Reserver.ReleaseLocks(context.Background(),
 		rm.Reservation{XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, Holder: holder})
 }
 

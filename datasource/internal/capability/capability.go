@@ -1,0 +1,54 @@
+// Package capability finds the optional methods of an rm.Coordinator, also behind wrappers.
+package capability
+
+import "github.com/qiao-tx/qiao/rm"
+
+// Remedy tells the author of a wrapper how to keep what it hides.
+const Remedy = "if it wraps another coordinator, give it a method Unwrap() rm.Coordinator that returns that one"
+
+// Set has the optional interfaces of a coordinator. Those that it lacks are nil.
+type Set struct {
+	Awaiter        rm.LockAwaiter
+	HoldingAwaiter rm.HoldingAwaiter
+	Reserver       rm.LockReserver
+	Sharer         rm.LockSharer
+	TableChecker   rm.TableChecker
+	Closer         interface{ AfterClose(func()) }
+	queue          interface{ Reservations() (bool, bool) }
+
+	// Missing names the interfaces of package rm that the coordinator lacks.
+	Missing []string
+}
+
+// Of takes each interface from the outermost wrapper that has it.
+func Of(c rm.Coordinator) (s Set) {
+	note := func(name string, found bool) {
+		if !found {
+			s.Missing = append(s.Missing, name)
+		}
+	}
+	note("LockAwaiter", find(c, &s.Awaiter))
+	note("HoldingAwaiter", find(c, &s.HoldingAwaiter))
+	note("LockReserver", find(c, &s.Reserver))
+	note("LockSharer", find(c, &s.Sharer))
+	note("TableChecker", find(c, &s.TableChecker))
+	find(c, &s.Closer)
+	find(c, &s.queue)
+	return s
+}
+
+func find[T any](c rm.Coordinator, target *T) (found bool) {
+	if *target, found = c.(T); found {
+		return true
+	}
+	wrapper, ok := c.(interface{ Unwrap() rm.Coordinator })
+	return ok && find(wrapper.Unwrap(), target)
+}
+
+// Reservations reports whether the coordinator queues writers now, and whether a registration would pass that queue unseen.
+func (s *Set) Reservations() (supported, bypassed bool) {
+	if s.Reserver != nil && s.queue != nil {
+		return s.queue.Reservations()
+	}
+	return s.Reserver != nil, false
+}
