@@ -177,7 +177,7 @@ func (c *conn) IsValid() bool {
 // CheckNamedValue lets the driver convert an argument.
 func (c *conn) CheckNamedValue(v *driver.NamedValue) error { return c.convert(v, c.converter()) }
 
-// converter returns a connection of the driver. Between leases it is any, since conversions depend on no session.
+// converter returns a connection of the driver. Between checkouts it is any, since conversions depend on no session.
 func (c *conn) converter() driver.Conn {
 	if c.inner.attached() {
 		return c.inner.conn

@@ -17,7 +17,7 @@ import (
 // innerConn presents a connection of a database/sql driver to the executor.
 type innerConn struct {
 	*physical
-	lease
+	checkout
 	// prefersPrepared means that preparing saves parsing.
 	prefersPrepared bool
 	// textRounds means that the results of a text may be less exact than those of a prepared statement.

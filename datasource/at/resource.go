@@ -195,7 +195,7 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
-		physical: &physical{conn: absent{}}, lease: lease{res: r, bound: map[*stmt]struct{}{}},
+		physical: &physical{conn: absent{}}, checkout: checkout{res: r, bound: map[*stmt]struct{}{}},
 		prefersPrepared: caps.Embedded, textRounds: caps.TextRounds,
 	}
 	r.source.Watch.Open.Add(1)

@@ -139,7 +139,7 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 		n.path = fmt.Sprint(rows) // it is another one after each migration
 	}
 	for {
-		e, mine := c.claim(n, age)
+		e, mine := c.entryOf(n, age)
 		if mine {
 			return c.fill(ctx, conn, n, e)
 		}
@@ -177,8 +177,8 @@ func (c *Cache) Clear() {
 	clear(c.entries)
 }
 
-// claim gives the entry of a table, and whether the caller has to fill it.
-func (c *Cache) claim(n name, age time.Duration) (e *entry, mine bool) {
+// entryOf gives the entry of a table, and whether the caller has to fill it.
+func (c *Cache) entryOf(n name, age time.Duration) (e *entry, mine bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	last := c.entries[n]

@@ -20,7 +20,7 @@ func lockingRead(ctx context.Context, s *step) (Result, error) {
 	}
 	s.lockedByRead = s.lockKey(&locks)
 	if err == nil {
-		err = s.tx.locker.claim(ctx, s.lockedByRead)
+		err = s.tx.locker.tryReserve(ctx, s.lockedByRead)
 	}
 	if err == nil && !locks.Empty() {
 		err = s.tx.locker.awaitFree(ctx, locks.String())

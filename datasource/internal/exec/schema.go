@@ -145,7 +145,7 @@ func (t *Tx) confirm(ctx context.Context, c schemaCheck, answers [][][]any) erro
 	t.holds = append(t.holds, c.probe.Hold())
 	// Without a pipeline this may be Galera, whose DDL does not wait for locks, or a wrapper that traces every statement.
 	if c.probe.Holdable() && t.conn.session.pipeline() != nil {
-		t.conn.source.leaseIfBusy(c.table)
+		t.conn.source.holdIfBusy(c.table)
 	}
 	return nil
 }

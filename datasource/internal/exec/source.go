@@ -46,7 +46,7 @@ type Source struct {
 	Watch *poolwatch.Watch
 
 	functions   functionCache
-	lease       schemaLease
+	hold        schemaHold
 	countsFound atomic.Pointer[bool]
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
 	exclusiveUntil atomic.Int64

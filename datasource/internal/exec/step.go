@@ -77,8 +77,8 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 	} else {
 		result, err = s.runStrategy(ctx)
 	}
-	if err == nil && writes && s.touchesRows() && s.tx.locker.claims() {
-		err = s.tx.locker.claim(ctx, s.journal.lockKey())
+	if err == nil && writes && s.touchesRows() && s.tx.locker.triesFirst() {
+		err = s.tx.locker.tryReserve(ctx, s.journal.lockKey())
 	}
 	return result, err
 }

@@ -16,7 +16,7 @@ func (l *locker) startStatement(st *sqlparse.Statement) {
 	l.deadline, l.queues = time.Now().Add(l.source.QueueWait), false
 	if l.tx.scope.XID != "" && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
 		supported, bypassed := l.source.Optional.Reservations()
-		l.queues = supported && (!l.tx.implicit || bypassed) // else the registration is the claim
+		l.queues = supported && (!l.tx.implicit || bypassed) // else the registration takes the turn
 	}
 }
 
@@ -79,7 +79,7 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 }
 
 // queueBefore gets the turn for the rows of a statement before it locks them. An implicit transaction, and a first
-// statement whose keys are unknown, run at once and claim their rows afterwards.
+// statement whose keys are unknown, run at once and reserve their rows afterwards.
 func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 	if !l.queues || l.tx.implicit || !s.touchesRows() || !s.caps.RowLocks || lockClauseHas(s.Statement, "SKIP") {
 		return nil
@@ -87,7 +87,7 @@ func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 	locks := l.source.EmptyLocks
 	_ = locks.Add(s.Targets[0].Table, s.KnownRows()) // recording reports it, if there is such a row
 	if l.canLetGo() {
-		return l.claim(ctx, s.lockKey(&locks))
+		return l.tryReserve(ctx, s.lockKey(&locks))
 	}
 	if locks.Empty() || len(s.Conflicts) > len(s.Statement.Rows) { // an upsert may meet rows by other unique indexes
 		if err := peek(ctx, s, &locks); err != nil {
@@ -97,11 +97,11 @@ func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 	return l.queue(ctx, s.lockKey(&locks))
 }
 
-func (l *locker) claims() bool { return l.queues && l.canLetGo() }
+func (l *locker) triesFirst() bool { return l.queues && l.canLetGo() }
 
-// claim takes the turn for rows without waiting. If they are taken, the transaction must let go and queue.
-func (l *locker) claim(ctx context.Context, keys lockKey) error {
-	if !l.claims() {
+// tryReserve takes the turn for rows without waiting. If they are taken, the transaction must let go and queue.
+func (l *locker) tryReserve(ctx context.Context, keys lockKey) error {
+	if !l.triesFirst() {
 		return nil
 	}
 	err := l.reserve(ctx, keys, 0)

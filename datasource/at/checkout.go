@@ -10,9 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// lease is the hold of a database/sql connection on a physical one. Under MaxConns it lasts from the first use until
+// checkout is the hold of a database/sql connection on a physical one. Under MaxConns it lasts from the first use until
 // the connection returns to the application's pool.
-type lease struct {
+type checkout struct {
 	res *Resource
 	// statements counts those since the connection left the application's pool. A second one may depend on the session
 	// of the first, as LAST_INSERT_ID does.
@@ -26,7 +26,7 @@ type lease struct {
 
 var _ exec.Pooled = (*innerConn)(nil)
 
-// absent stands in for the physical connection between leases.
+// absent stands in for the physical connection between checkouts.
 type absent struct{}
 
 var errNoConn = errors.New("the connection was given up during a wait for global locks")
@@ -82,7 +82,7 @@ func (c *innerConn) reclaim(ctx context.Context) error {
 	return p.reset(ctx)
 }
 
-// detach ends the lease, and reports whether there was one.
+// detach ends the checkout, and reports whether there was one.
 func (c *innerConn) detach() bool {
 	if c.res.conns == nil || !c.attached() {
 		return false
