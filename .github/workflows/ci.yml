@@ -20,7 +20,7 @@ jobs:
         with:
           go-version-file: go.mod
           cache-dependency-path: "**/go.sum"
-      - run: make test
+      - run: go clean -testcache && make test
 
   integration:
     runs-on: ubuntu-latest

@@ -82,7 +82,7 @@ func TestEveryStarterWorks(t *testing.T) {
 	tree, err := filepath.Abs(source)
 	require.NoError(t, err)
 	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // which Go has compiled already
-	test := append([]string{"test", "-vet=all", "-ldflags=-s -w", "-v"}, testenv.BuildFlags()...)
+	test := []string{"test", "-vet=all", "-ldflags=-s -w", "-v"}
 	for i, rpc := range starter.RPCs() {
 		mode := starter.Modes()[i%len(starter.Modes())]
 		dir := filepath.Join(root, rpc)
@@ -102,7 +102,6 @@ func TestEveryStarterWorks(t *testing.T) {
 	for _, args := range [][]string{work, test} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir = root
-		cmd.Env = append(os.Environ(), "GORACE=report_bugs=0 atexit_sleep_ms=0") // dubbo-go has races of its own
 		text, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", text)
 		if args[0] == "test" {

@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,25 +20,19 @@ func lint(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	check(ctx, r, modules, func(string) []string { return nil })
+	check(ctx, r, modules)
 	tests{module: ".", packages: []string{"./script/tidy"}}.run(ctx, r)
 	return nil
 }
 
-// check runs the checks of the source, those of one module after the other. They want the packages compiled
-// as the tests do, with these flags.
-func check(ctx context.Context, r *report, modules []string, flagsOf func(module string) []string) {
+// check runs the checks of the source, those of one module after the other. They all go without the race detector, so that
+// they share their analysis of the libraries, and use what make test has compiled.
+func check(ctx context.Context, r *report, modules []string) {
 	r.step("gofmt", func() (string, error) { return unformatted(ctx) })
 	for _, m := range modules {
-		compile := withLibraries(flagsOf(m))
-		flags := strings.Join(append(strings.Fields(os.Getenv("GOFLAGS")), compile...), " ")
-		r.step("go.mod is tidy ("+m+")", func() (string, error) { return output(ctx, "go", "-C", m, "mod", "tidy", "-diff") })
-		r.step("vet ("+m+")", func() (string, error) {
-			return output(ctx, slices.Concat([]string{"go", "-C", m, "vet"}, compile, []string{"./..."})...)
-		})
-		r.step("staticcheck ("+m+")", func() (string, error) {
-			return output(ctx, "env", "GOFLAGS="+flags, "go", "-C", m, "run", "-race=false", staticcheck, "./...")
-		})
+		r.commandStep(ctx, "go.mod is tidy ("+m+")", "go", "-C", m, "mod", "tidy", "-diff")
+		r.commandStep(ctx, "vet ("+m+")", "go", "-C", m, "vet", "./...")
+		r.commandStep(ctx, "staticcheck ("+m+")", "env", "GOGC=400", "GOMEMLIMIT=4GiB", "go", "-C", m, "run", staticcheck, "./...")
 	}
 }
 

@@ -43,6 +43,7 @@ type report struct {
 	failures                []failure
 	took                    []timing
 	used                    consumption
+	timeline                []string
 	left                    []string // what did not run, and why
 }
 
@@ -229,6 +230,9 @@ func (r *report) sayFailures() {
 const shown = 10
 
 func (r *report) sayTimes() {
+	if len(r.timeline) > 0 {
+		r.say("\n== Where the time went: start, end, and processor time with compiling\n%s", strings.Join(r.timeline, "\n"))
+	}
 	slices.SortFunc(r.took, func(a, b timing) int { return int(1000 * (b.seconds - a.seconds)) })
 	if len(r.took) > 0 {
 		r.say("\n== The slowest tests")
@@ -237,7 +241,11 @@ func (r *report) sayTimes() {
 		r.say("%7.1fs  %s", t.seconds, t.name)
 	}
 	if len(r.used) > 0 {
-		r.say("\n== The packages whose tests used the most processor time")
+		var total float64
+		for _, seconds := range r.used {
+			total += seconds
+		}
+		r.say("\n== The packages whose tests used the most processor time, of %.0fs in all", total)
 	}
 	for _, pkg := range r.used.most(shown) {
 		r.say("%7.0fs  %s", r.used[pkg], pkg)

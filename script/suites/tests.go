@@ -64,7 +64,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 		return err
 	}
 	oneByOne, packages := divide(packages)
-	race, count := raceDetector(r), runs()
+	race := raceDetector(r)
 	others := make(chan string, len(modules))
 	for _, m := range longestFirst(modules[1:]) {
 		others <- m
@@ -72,7 +72,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	close(others)
 	testOthers := func(environment []string) {
 		for m := range others {
-			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: testenv.RaceFlags(m, race), environment: environment, count: count})
+			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: testenv.RaceFlags(m, race), environment: environment})
 		}
 	}
 	var running sync.WaitGroup
@@ -80,9 +80,9 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	ready := make(chan []string, 1)
 	defer close(ready)
 	running.Go(func() {
-		check(ctx, r, modules, func(module string) []string { return testenv.RaceFlags(module, race) })
+		check(ctx, r, modules)
 		if environment, ok := <-ready; ok {
-			testBeside(ctx, r, tests{module: ".", packages: oneByOne, environment: environment, count: count})
+			testBeside(ctx, r, tests{module: ".", packages: oneByOne, environment: environment})
 			testOthers(environment)
 		}
 	})
@@ -92,7 +92,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	}
 	ready <- environment
 	running.Go(func() { testOthers(environment) })
-	testRoot(ctx, r, tests{module: ".", packages: packages, flags: race, environment: environment, count: count})
+	testRoot(ctx, r, tests{module: ".", packages: packages, flags: race, environment: environment})
 	testOthers(environment)
 	return nil
 }
@@ -284,6 +284,7 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	}
 	compiling := r.begin("go test in " + t.module)
 	defer compiling()
+	began := time.Now()
 	told, err := t.read(r, events)
 	if err != nil {
 		_ = cmd.Cancel() // nobody reads on
@@ -291,6 +292,7 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	if ended := cmd.Wait(); ended != nil && !told {
 		err = errors.Join(err, ended)
 	}
+	r.commandEnded(strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{"in", t.module}), " "), began, cmd.ProcessState)
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, complaints.Bytes())
 	}

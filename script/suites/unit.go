@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"runtime"
 	"strings"
 	"sync"
@@ -34,14 +33,14 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 		var left []string
 		for _, m := range longestFirst(modules[1:]) {
 			if strings.HasPrefix(m, "client/") {
-				testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment, count: runs()})
+				testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment})
 			} else {
 				left = append(left, m)
 			}
 		}
 		r.notRun("make integration also tests the modules " + strings.Join(left, ", "))
 	})
-	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment, count: runs()})
+	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment})
 	return nil
 }
 
@@ -50,12 +49,4 @@ func testRoot(ctx context.Context, r *report, t tests) {
 	t.packages = longestFirst(t.packages)
 	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+2)}
 	t.run(ctx, r)
-}
-
-// runs is the value of tests.count: CI believes no cached result.
-func runs() int {
-	if os.Getenv("CI") != "" {
-		return 1
-	}
-	return 0
 }

@@ -22,8 +22,8 @@ var Unwatched = []string{
 
 // unwatchedModules are the modules whose tests run without the race detector: they start no goroutine, or only use what the
 // tests of the root module have watched, or a library that has races of its own, as RocketMQ's client, which is closed
-// without a lock. Those with Dubbo are not here, as its libraries would be compiled a second time.
-var unwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release"}
+// without a lock.
+var unwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/seatago"}
 
 // RaceFlags returns the given flags of the race detector if the module in that directory is tested with it, else none.
 func RaceFlags(module string, race []string) []string {

@@ -1,0 +1,38 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+)
+
+// notable is the least duration of a command in the summary's timeline.
+const notable = 10 * time.Second
+
+// commandStep runs a command as a step.
+func (r *report) commandStep(ctx context.Context, name string, args ...string) {
+	r.step(name, func() (string, error) {
+		cmd, err := command(ctx, nil, args...)
+		if err != nil {
+			return "", err
+		}
+		began := time.Now()
+		text, err := cmd.CombinedOutput()
+		r.commandEnded(name, began, cmd.ProcessState)
+		return string(text), err
+	})
+}
+
+// commandEnded adds a command to the timeline. Its processor time includes its children, such as compilers.
+func (r *report) commandEnded(name string, began time.Time, state *os.ProcessState) {
+	if state == nil || time.Since(began) < notable {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.timeline = append(r.timeline, fmt.Sprintf("%6.0fs %6.0fs %6.0fs  %s",
+		began.Sub(r.began).Seconds(), time.Since(r.began).Seconds(), (state.UserTime()+state.SystemTime()).Seconds(), name))
+}
