@@ -7,6 +7,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -124,7 +125,7 @@ func word(s string) string {
 	rest := ""
 	if len(s) > longText {
 		rest = fmt.Sprintf("…(%d bytes)", len(s))
-		s = strings.ToValidUTF8(s[:longText], "")
+		s = clip.Bytes(s, longText)
 	}
 	plain := s != "" && !strings.ContainsFunc(s, func(r rune) bool {
 		return unicode.IsSpace(r) || !unicode.IsPrint(r) || r == '"' || r == unicode.ReplacementChar

@@ -13,6 +13,7 @@ import (
 	"unicode"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -136,9 +137,7 @@ func (s *Server) awaitOutcome(ctx context.Context, q *request) (any, error) {
 		if err != nil || p.Done || left <= 0 || s.cfg.Ready() != nil {
 			return p, err
 		}
-		select {
-		case <-time.After(min(left, backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond))):
-		case <-ctx.Done():
+		if sleep.For(ctx, min(left, backoff.Delay(attempt, 10*time.Millisecond, 500*time.Millisecond))) != nil {
 			return p, nil
 		}
 	}

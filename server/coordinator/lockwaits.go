@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/deadlock"
@@ -399,7 +399,7 @@ const maxRowText = 200
 func rowText(key storage.RowKey) string {
 	resource, table, pk := key.Split()
 	if len(pk) > maxRowText {
-		pk = strings.ToValidUTF8(pk[:maxRowText], "") + "…"
+		pk = clip.Bytes(pk, maxRowText) + "…"
 	}
 	return fmt.Sprintf("row %s:%s of %s", table, pk, protocol.HideCredentials(resource))
 }

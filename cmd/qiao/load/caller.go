@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -45,7 +46,7 @@ func (c *caller) next(ctx context.Context, start time.Time) time.Time {
 	after := time.Duration(float64(c.arrived.Add(1)) / c.o.Rate * float64(time.Second))
 	due := start.Add(after)
 	if early := time.Until(due); early > 0 && after < c.o.Duration {
-		pause(ctx, early)
+		_ = sleep.For(ctx, early)
 	}
 	return due
 }
@@ -73,7 +74,7 @@ func (c *caller) run(ctx context.Context, start time.Time) error {
 			}
 			c.counts.fail(err)
 			if c.o.Rate == 0 {
-				pause(ctx, errorPause)
+				_ = sleep.For(ctx, errorPause)
 			}
 		}
 	}
@@ -184,13 +185,4 @@ func check(r protocol.TxResult) error {
 		return fmt.Errorf("the server answers %s: %s", r.Exception, r.Message)
 	}
 	return nil
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

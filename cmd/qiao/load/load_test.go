@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -225,7 +226,7 @@ func underLoad(t *testing.T, r *Responder, do func()) {
 	go func() {
 		defer close(watched)
 		for r.Records() <= registrations && ctx.Err() == nil {
-			pause(ctx, time.Millisecond)
+			_ = sleep.For(ctx, time.Millisecond)
 		}
 		do()
 	}()

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -148,7 +149,7 @@ func drain(ctx context.Context, o Options, counts *tally) error {
 	ctx, cancel := context.WithTimeout(ctx, o.DrainTimeout)
 	defer cancel()
 	for counts.backlog() > 0 {
-		if pause(ctx, time.Millisecond); ctx.Err() != nil {
+		if sleep.For(ctx, time.Millisecond) != nil {
 			return fmt.Errorf("%w: of %d branches after %s", ErrNotDrained, counts.backlog(), o.DrainTimeout)
 		}
 	}
