@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"math"
-	"slices"
 	"strings"
 	"time"
 
@@ -145,13 +144,3 @@ var sqliteColumns = func() (columns []column) {
 	}
 	return columns
 }()
-
-func withoutTextKeys(columns []column) []column {
-	columns = slices.Clone(columns)
-	for i := range columns {
-		if strings.Contains(columns[i].key, "CHAR") {
-			columns[i].key = ""
-		}
-	}
-	return columns
-}

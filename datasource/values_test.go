@@ -62,11 +62,7 @@ func TestValuesAreExact(t *testing.T) {
 			if turn := turns[name]; turn != "" && turn != server.Name && *valueSeeds == 1 {
 				continue
 			}
-			columns := mysqlColumns
-			if name == " latin1" { // AT finds rows by their texts in UTF-8 only
-				columns = withoutTextKeys(columns)
-			}
-			add(server.Name+name, "mysql", columns, func(t *testing.T) string {
+			add(server.Name+name, "mysql", mysqlColumns, func(t *testing.T) string {
 				cfg, err := mysql.ParseDSN(server.Database(t))
 				require.NoError(t, err)
 				set(cfg)

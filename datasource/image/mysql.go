@@ -13,11 +13,13 @@ import (
 // mysqlDatabase is MySQL and MariaDB.
 type mysqlDatabase struct{}
 
-func (mysqlDatabase) quote() byte { return '`' }
+func (mysqlDatabase) unmarked(v any) any { return v }
+func (mysqlDatabase) quote() byte        { return '`' }
 
 // Projections that depend neither on the driver's settings nor on the session's character set, time zone and sql_mode.
 var (
 	mysqlFloat     = []string{"", "+0e0"}           // the text protocol rounds a FLOAT to six digits
+	mysqlTiny      = []string{"", "+0"}             // a driver may turn a TINYINT(1) into a boolean
 	mysqlDate      = []string{"CAST(", " AS CHAR)"} // a driver may turn it into a time of some zone
 	mysqlTimestamp = []string{"CONCAT(", ", '" + momentSeparator + "', UNIX_TIMESTAMP(", "))"}
 	// Bytes are not converted to the client's character set.
@@ -30,6 +32,8 @@ var (
 
 func (mysqlDatabase) projection(c schema.Column) []string {
 	switch baseType(c.DatabaseType) {
+	case "tinyint":
+		return mysqlTiny
 	case "float":
 		return mysqlFloat
 	case "date", "time", "datetime":
@@ -53,6 +57,9 @@ func (m mysqlDatabase) selectArgument(c schema.Column) string {
 func (mysqlDatabase) arg(c schema.Column, v any) any { return driverValue(c, v) }
 
 func (mysqlDatabase) placeholder(schema.Column, int) string { return "?" }
+
+// utf8Literal takes the collation of the column that it is compared with, which CONVERT would not.
+func (mysqlDatabase) utf8Literal(text imagedText) string { return fmt.Sprintf("_utf8mb4 x'%x'", text) }
 
 // keyArg turns a BIT key into a number: in a comparison, MySQL takes bytes for the text of one.
 func (mysqlDatabase) keyArg(c schema.Column, v any) any {

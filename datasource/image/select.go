@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -57,15 +58,26 @@ var ErrValue = errors.New("the value does not fit the column's type")
 
 // FromRow builds an image row from what a driver returned for SelectList.
 func FromRow(d schema.Dialect, t *schema.Table, columns []schema.Column, values []any) (Row, error) {
-	row := make(Row, len(columns))
+	row, db := make(Row, len(columns)), databases[d]
 	for i, c := range columns {
-		v, err := Typed(d, c, values[i])
+		v, err := Typed(d, c, db.unmarked(values[i]))
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrValue, err)
 		}
 		row[i] = Field{Name: c.Name, Type: c.JDBCType, Key: t.IsKey(c.Name), Value: v}
 	}
 	return row, nil
+}
+
+// imagedText is UTF-8, whereas a program's texts are in the character set of its connection.
+type imagedText string
+
+// KeyValue returns the field's value for WhereKeys, which then finds it under any character set of the connection.
+func (f Field) KeyValue() any {
+	if text, ok := f.Value.(string); ok && utf8.RuneCountInString(text) < len(text) {
+		return imagedText(text)
+	}
+	return f.Value
 }
 
 // WhereKeys is a condition that holds for exactly the rows with the given
@@ -100,8 +112,13 @@ func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]a
 				b.WriteString(" AND ")
 			}
 			c, _ := t.Column(name)
+			b.WriteString(qualifier + d.Quote(name) + c.Equals())
+			if text, ok := key[j].(imagedText); ok && db.utf8Literal(text) != "" {
+				b.WriteString(db.utf8Literal(text))
+				continue
+			}
 			args = append(args, db.keyArg(c, key[j]))
-			b.WriteString(qualifier + d.Quote(name) + c.Equals() + db.keyPlaceholder(c, first+len(args)-1))
+			b.WriteString(db.keyPlaceholder(c, first+len(args)-1))
 		}
 		b.WriteByte(')')
 	}

@@ -3,13 +3,15 @@ package image
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 type sqliteDatabase struct{}
 
-func (sqliteDatabase) quote() byte { return '`' }
+func (sqliteDatabase) utf8Literal(imagedText) string { return "" }
+func (sqliteDatabase) quote() byte                   { return '`' }
 
 // typed keeps the storage class: SQLite's columns hold values of any.
 func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {
@@ -22,8 +24,18 @@ func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {
 	return nil, fmt.Errorf("the driver returned a %T, which is no storage class of SQLite", v)
 }
 
-// sqliteProjection hides the declared type, by which a driver may convert a plain column.
-var sqliteProjection = []string{"+", ""}
+// sqliteProjection hides the declared type, by which a driver may convert a plain column. Its mark keeps a driver
+// from parsing a text that looks like a time.
+var sqliteProjection = []string{"CASE typeof(", ") WHEN 'text' THEN '" + sqliteMark + "' || ", " ELSE +", " END"}
+
+const sqliteMark = "qiao:text:"
+
+func (sqliteDatabase) unmarked(v any) any {
+	if text, ok := v.(string); ok {
+		return strings.TrimPrefix(text, sqliteMark)
+	}
+	return v
+}
 
 func (sqliteDatabase) projection(schema.Column) []string                    { return sqliteProjection }
 func (s sqliteDatabase) stored(c schema.Column, v any) (any, error)         { return s.typed(c, v) }

@@ -93,6 +93,8 @@ func driverValue(c schema.Column, v any) any {
 		return yearOf(c, v)
 	case Date:
 		return yearOf(c, string(v))
+	case imagedText:
+		return string(v)
 	case Decimal:
 		return string(v)
 	case Time:

@@ -92,9 +92,9 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	}, r.err
 }
 
-// PostgresSession is an expression for the role and the search_path, as a JSON array. They decide which policies and
-// privileges apply, and how types are written, so a cached table holds only for the session that has read it.
-const PostgresSession = "json_build_array(current_setting('role'), current_setting('search_path'))::text"
+// PostgresSession is an expression for the role, search_path and client_encoding, as a JSON array. They decide which
+// policies and privileges apply, and how names are written, so a cached table holds only for sessions like its reader.
+const PostgresSession = "json_build_array(current_setting('role'), current_setting('search_path'), pg_client_encoding())::text"
 
 // Session returns the value of [PostgresSession] among the answers to a probe, or "" on other databases.
 func (p Probe) Session(answers [][][]any) string {

@@ -19,8 +19,8 @@ type Entry struct {
 	Before, After image.Image
 	// Settings are those of the session that the table's policies and triggers read.
 	Settings map[string]string
-	// Session has PostgreSQL's role and search_path, where a rollback might have others. They are not among Settings,
-	// because older readers would keep them for the following entries.
+	// Session has PostgreSQL's role, search_path and client_encoding, where a rollback might have others. They are not
+	// among Settings, because older readers would keep them for the following entries.
 	Session map[string]string
 	// Shape describes the table as the statement found it.
 	Shape Shape

@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -83,7 +84,7 @@ func (w *world) runCase() bool {
 
 func (c *globalTx) onTwin(text string) {
 	if !c.twinDone {
-		c.must(c.twin.exec(text))
+		c.must(c.bare.exec(text))
 	}
 }
 
@@ -114,6 +115,7 @@ func (c *globalTx) beginOnTwin() (end func(commit bool)) {
 }
 
 func (c *globalTx) autocommit() {
+	c.setSession(c.newSession(false)...)
 	end := func(bool) {}
 	if c.is(postgres) && !c.commits { // an error would abort the twin's transaction
 		end = c.beginOnTwin()
@@ -122,6 +124,12 @@ func (c *globalTx) autocommit() {
 }
 
 func (c *globalTx) explicit() {
+	local := c.login != "" && c.chance(70)
+	if local {
+		c.setSession("RESET ROLE", "RESET app.hidden", "RESET search_path")
+	} else {
+		c.setSession(c.newSession(false)...)
+	}
 	c.log("BEGIN;")
 	tx, err := c.at.BeginTx(c.ctx, nil)
 	c.must(err)
@@ -141,7 +149,12 @@ func (c *globalTx) explicit() {
 			c.onTwin(text)
 		}
 	}
-	for n := 1 + c.IntN(4); n > 0 && usable; n-- {
+	for n := 1 + c.IntN(4); n > 0 && usable; n, local = n-1, c.chance(30) {
+		for _, text := range c.newSession(true) {
+			if local {
+				control(text)
+			}
+		}
 		if c.chance(20) {
 			if control("SAVEPOINT s"); !usable {
 				break
@@ -190,7 +203,9 @@ func (c *globalTx) compare(on session, afterError bool) error {
 	abandoned := afterError && errors.Is(err, datasource.ErrMustRollBack)
 	// SQLite ignores a dropped column in a DO UPDATE that no row can reach.
 	unreachable := c.is(sqlite) && strings.Contains(s.text, "DO UPDATE") && strings.Contains(got, "does not fit the table")
-	if abandoned || unreachable || slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) }) {
+	// A view has its owner's permissions, and so reaches rows that no image of the session can show.
+	unseen := s.table.secured && strings.Contains(s.text, "_view") && errors.Is(err, at.ErrRowsMoved)
+	if abandoned || unreachable || unseen || slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) }) {
 		c.stats.refusal(s, err, abandoned || s.form.effect == unsupported || c.mayRefuse(s.table, s.form.effect == inserts))
 		return err
 	}
@@ -201,7 +216,7 @@ func (c *globalTx) compare(on session, afterError bool) error {
 	if c.is(sqlite) {
 		s.text, _, _ = strings.Cut(s.text, " FOR UPDATE") // only AT knows it
 	}
-	want, twinErr := c.run(context.Background(), c.twin, s)
+	want, twinErr := c.run(context.Background(), c.bare, s)
 	if twinErr != nil {
 		want = twinErr.Error()
 	}
@@ -247,7 +262,7 @@ func (c *globalTx) rollbackBranch(b rm.Branch, mayStop bool) (finished bool) {
 	if mayStop {
 		before = c.read(c.subject)
 	}
-	status, err := c.coordinator.resource.Rollback(context.Background(), b)
+	status, err := pick(c.generator, &c.coordinator, &c.other).resource.Rollback(context.Background(), b)
 	if status == protocol.BranchPhaseTwoRollbacked {
 		return true
 	}
@@ -275,7 +290,7 @@ func (c *globalTx) expectLocks(changed snapshot) {
 		for _, r := range changed[t.name] {
 			key := slices.Clone(r[:len(t.keyColumns())])
 			slices.Reverse(key) // Java's order of id and part
-			lock := t.name + ":" + strings.ReplaceAll(strings.Join(key, "_"), `"`, "")
+			lock := schema.FullName(c.schema, t.name) + ":" + strings.ReplaceAll(strings.Join(key, "_"), `"`, "")
 			if !c.coordinator.locks[lock] {
 				c.fail("%s was changed without a lock; locked: %v", lock, c.coordinator.locks)
 			}

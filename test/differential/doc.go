@@ -9,6 +9,9 @@
 //   - a rollback stops for an operator only if a migration followed the branch, and then changes nothing. If that
 //     migration renamed a column or added a trigger, it is taken back, and the rollback must finish.
 //
+// Each schema gets random DSN options, and a second process with other options does half of the rollbacks. On
+// PostgreSQL, half of the schemas have roles and row-level security, and some of those a search_path for a tenant.
+//
 // The shares of refusals, errors and stopped rollbacks are printed and bounded. A seed determines a schema and its
 // cases; a failure prints the command that repeats them. For a long run, use make differential CASES=100000 SEED=42.
 package differential

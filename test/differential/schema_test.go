@@ -11,6 +11,7 @@ import (
 type generator struct {
 	*rand.Rand
 	database
+	tenancy
 	options string // of the DSN
 	tables  []*table
 	rows    snapshot // when the current case began
@@ -77,6 +78,7 @@ type table struct {
 	columns    []*column
 	triggers   []string
 	hazard     bool // AT may refuse the triggers
+	secured    bool // it has policies
 }
 
 type column struct {
@@ -175,6 +177,7 @@ func (g *generator) createTable(parent *table) (ddl []string) {
 		ddl = append(ddl, fmt.Sprintf("CREATE VIEW %s_view AS SELECT %s, n, u FROM %[1]s WHERE n <> 2",
 			t.name, list(t.keyColumns())))
 	}
+	ddl = append(ddl, g.secure(t)...)
 	if g.chance(20) {
 		ddl = append(ddl, g.createTrigger(t)...)
 	}
@@ -260,8 +263,8 @@ func (g *generator) trigger(t *table, event, body string) []string {
 
 // mayRefuse reports whether AT has a documented reason to refuse a change of the table.
 func (g *generator) mayRefuse(t *table, onlyInserts bool) bool {
-	if t.hazard || onlyInserts {
-		return t.hazard
+	if t.hazard || t.secured || onlyInserts {
+		return t.hazard || t.secured
 	}
 	return t.kind == noKey || slices.ContainsFunc(g.tables, func(child *table) bool {
 		return child != t && child.parent == t && g.mayRefuse(child, false)
@@ -275,6 +278,9 @@ func (g *generator) dropSchema() (ddl []string) {
 		}
 		// SQLite deletes the rows first, and foreign keys then fire triggers.
 		ddl = append(append(ddl, dropTriggers(g, t)...), "DROP TABLE "+t.name)
+		if g.schema != "" {
+			ddl = append(ddl, "DROP TABLE public."+t.name)
+		}
 	}
 	return append(ddl, "UPDATE tally SET n = 0")
 }

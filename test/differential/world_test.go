@@ -33,8 +33,12 @@ type world struct {
 
 	coordinator coordinator
 	at          *sql.DB // the subject through AT
-	subject     side
-	twin        side
+	bare        side    // the twin, with the same options
+	// subject and twin are their owner's connections. They have no options, which could hide a difference.
+	subject, twin side
+	// other serves a second process on the subject, which only rolls back.
+	other        coordinator
+	otherOptions string
 
 	recent   []statement // are repeated, to meet what AT has cached
 	prepared map[string]*sql.Stmt
@@ -46,13 +50,14 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, uint64(d.product))), database: d}
 	w := &world{generator: g, t: t, seed: seed, stats: stats, prepared: map[string]*sql.Stmt{}}
 	w.coordinator.contend(t, seed, &stats.locks)
-	if g.is(mySQL) {
-		g.options = fmt.Sprintf("interpolateParams=%t&parseTime=%t&clientFoundRows=%t%s", g.chance(50), g.chance(50),
-			g.chance(20), pick(g, "", "", "&multiStatements=true", "&multiStatements=false"))
-	}
 	w.subject, w.twin = w.open(subjectDSN), w.open(twinDSN)
+	if g.is(postgres) && g.chance(50) {
+		subjectDSN = w.createTenancy(subjectDSN)
+	}
+	g.options, w.otherOptions = g.newOptions(), g.newOptions()
+	w.bare = w.open(withOptions(twinDSN, g.options))
 	t.Cleanup(func() {
-		_ = w.twin.exec("ROLLBACK") // a failed case may have left a transaction
+		_ = w.bare.exec("ROLLBACK") // a failed case may have left a transaction
 		w.apply(g.dropSchema())
 		w.must(w.subject.exec("DELETE FROM undo_log"))
 	})
@@ -62,9 +67,12 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 	}
 	var err error
 	const lockWait = time.Minute // a refused attempt must get its second one on a busy machine
-	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: w.dsn(subjectDSN), LockWait: lockWait})
+	w.at, err = datasource.Open(t.Context(), &w.coordinator, datasource.Config{Driver: d.driver, DSN: withOptions(subjectDSN, g.options), LockWait: lockWait})
 	w.must(err)
 	t.Cleanup(func() { w.must(w.at.Close()) })
+	other, err := datasource.Open(t.Context(), &w.other, datasource.Config{Driver: d.driver, DSN: withOptions(subjectDSN, w.otherOptions)})
+	w.must(err)
+	t.Cleanup(func() { w.must(other.Close()) })
 	w.rows = w.read(w.subject)
 	for _, table := range g.tables {
 		w.fill(table)
@@ -72,18 +80,8 @@ func newWorld(t *testing.T, d database, seed uint64, subjectDSN, twinDSN string,
 	return w
 }
 
-func (w *world) dsn(base string) string {
-	switch {
-	case w.options == "":
-		return base
-	case strings.Contains(base, "?"):
-		return base + "&" + w.options
-	}
-	return base + "?" + w.options
-}
-
 func (w *world) open(dsn string) side {
-	db, err := sql.Open(w.driver, w.dsn(dsn))
+	db, err := sql.Open(w.driver, dsn)
 	w.must(err)
 	conn, err := db.Conn(context.Background())
 	w.must(err)
@@ -251,5 +249,6 @@ func (w *world) fail(format string, args ...any) {
 	}
 	w.t.Fatalf("seed %d: %s\ncase:\n%sschema: %s\n  %s\nrows before the case:\n%srepeat with:\n"+
 		"  QIAO_INTEGRATION=1 go test ./test/differential -run '/^%s$' -seed %[1]d -per-schema %[8]d -cases 1",
-		w.seed, fmt.Sprintf(format, args...), &trace, w.options, strings.Join(w.ddl, "\n  "), w.rows, w.name, *perSchema)
+		w.seed, fmt.Sprintf(format, args...), &trace, w.options+", other process: "+w.otherOptions,
+		strings.Join(w.ddl, "\n  "), w.rows, w.name, *perSchema)
 }

@@ -2,6 +2,8 @@ package dialect
 
 import (
 	"context"
+	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -20,3 +22,32 @@ type RowPredictor interface {
 
 // Literal marks a value for PredictRows that stands in the statement's text, where it may mean something else.
 type Literal struct{ Value any }
+
+// SelectIntegers runs the application's query for a RowPredictor, whose driver may turn every TINYINT(1) but 0 into true.
+// If that has lost a value, the rows are those of a wider query, which has no order.
+func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]any, ordered bool, err error) {
+	if rows, err = s.Query(ctx, query.SQL, query.Args...); err != nil || len(rows) == 0 {
+		return nil, true, err
+	}
+	const wide = "1000"
+	types := slices.Repeat([]string{"NULL"}, len(rows[0]))
+	for _, row := range rows {
+		for i, v := range row {
+			if v == true {
+				types[i] = wide
+			}
+		}
+	}
+	if !slices.Contains(types, wide) {
+		return rows, true, nil
+	}
+	exact, err := s.Query(ctx, "("+query.SQL+") UNION ALL (SELECT "+strings.Join(types, ", ")+" LIMIT 0)", query.Args...)
+	for _, row := range exact {
+		for i, v := range row {
+			if n, _ := Int(v); types[i] == wide && n != 0 && n != 1 {
+				return exact, false, nil
+			}
+		}
+	}
+	return rows, true, err
+}

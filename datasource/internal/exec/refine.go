@@ -33,7 +33,12 @@ func refine(ctx context.Context, s *step) (err error) {
 		}
 		query := s.Build().Clause("", t.Statement.Selected.Query)
 		var rows [][]any
-		if rows, err = s.session.Query(ctx, query.SQL, query.Args...); err != nil {
+		if _, ok := s.dialect.(dialect.RowPredictor); ok {
+			rows, _, err = dialect.SelectIntegers(ctx, s.session, query.Statement)
+		} else {
+			rows, err = s.session.Query(ctx, query.SQL, query.Args...)
+		}
+		if err != nil {
 			return fmt.Errorf("read the rows for table %s: %w", t.Table.Name, err)
 		}
 		s.Plan, err = s.WithSelected(rows)

@@ -103,7 +103,7 @@ func referencedValues(table *schema.Table, rows image.Image, key schema.Referenc
 					"let the key refer to the primary key")
 			}
 			if f.Value != nil {
-				values = append(values, f.Value)
+				values = append(values, f.KeyValue())
 			}
 		}
 		if len(values) == len(key.To) {

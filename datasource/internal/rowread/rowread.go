@@ -94,7 +94,7 @@ func Keys(t *schema.Table, img image.Image) ([][]any, error) {
 			return nil, err
 		}
 		for _, f := range key {
-			keys[i] = append(keys[i], f.Value)
+			keys[i] = append(keys[i], f.KeyValue())
 		}
 	}
 	return keys, nil

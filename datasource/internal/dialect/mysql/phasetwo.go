@@ -14,7 +14,7 @@ const strictMode = "'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES
 // SessionSetup makes a session that takes every character and has one sql_mode, whatever the DSN says.
 func (d *Dialect) SessionSetup(synced bool) string {
 	const setup = "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = utf8mb4, " +
-		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807"
+		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807, sql_safe_updates = 0"
 	if synced {
 		return setup + d.syncSettings
 	}

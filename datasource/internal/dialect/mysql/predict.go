@@ -80,9 +80,12 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 	if !strings.HasSuffix(query.SQL, " LOCK IN SHARE MODE") { // alone, it might read the transaction's snapshot
 		return nil, refuse("a query that is no plain SELECT")
 	}
-	rows, err := s.Query(ctx, query.SQL, query.Args...)
+	rows, ordered, err := dialect.SelectIntegers(ctx, s, query)
 	if err != nil {
 		return nil, err
+	}
+	if !ordered {
+		return nil, refuse("a TINYINT(1) that is neither 0 nor 1, and tinyInt1IsBool in the DSN")
 	}
 	for _, row := range rows {
 		for i, v := range row[:min(len(row), len(columns))] {

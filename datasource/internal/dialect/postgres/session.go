@@ -35,9 +35,9 @@ func newOwnSession(text string, version int64) ownSession {
 }
 
 func parseSession(text string) map[string]string {
-	var values [2]string
+	var values [3]string
 	_ = json.Unmarshal([]byte(text), &values) // the server has built it
-	return map[string]string{"role": values[0], "search_path": values[1]}
+	return map[string]string{"role": values[0], "search_path": values[1], "client_encoding": values[2]}
 }
 
 func (d *Dialect) SearchPath(ctx context.Context, s dialect.Session) (string, error) {
@@ -57,7 +57,7 @@ func (d *Dialect) Recorded(path string, table *schema.Table) map[string]string {
 	switch {
 	case path != "":
 		return parseSession(path)
-	case table.Policies || len(table.Triggers) > 0:
+	case table.Policies || len(table.Triggers) > 0 || d.own.settings["client_encoding"] != "UTF8":
 		return d.own.settings
 	}
 	return nil

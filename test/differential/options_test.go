@@ -1,0 +1,50 @@
+package differential
+
+import "strings"
+
+// dsnOptions are groups of options, of each of which a DSN has at most one.
+var dsnOptions = []struct {
+	on      products
+	percent int
+	choices string
+}{
+	{mySQL, 50, "interpolateParams=true"},
+	{mySQL, 50, "parseTime=true parseTime=true&loc=Asia%2FShanghai parseTime=true&timeTruncate=1s"},
+	{mySQL, 20, "clientFoundRows=true"},
+	{mySQL, 50, "multiStatements=true multiStatements=false"},
+	{mySQL, 50, "tinyInt1IsBool=true"},
+	{mySQL, 20, "columnsWithAlias=true"},
+	{mySQL, 40, "time_zone=%27%2B08:00%27 time_zone=%27-03:30%27"},
+	{mySQL, 30, "charset=latin1 charset=utf8 collation=utf8mb4_bin"},
+	{postgres, 60, "bytea_output=escape " + // which pgx cannot read in the modes that use text
+		"default_query_exec_mode=exec default_query_exec_mode=simple_protocol default_query_exec_mode=describe_exec"},
+	{postgres, 40, "TimeZone=Asia/Kathmandu TimeZone=America/New_York"},
+	{postgres, 30, "DateStyle=German DateStyle=SQL,DMY"},
+	{postgres, 30, "IntervalStyle=sql_standard IntervalStyle=iso_8601"},
+	{postgres, 30, "extra_float_digits=0 extra_float_digits=-5"},
+	{sqlite, 30, "_time_format=sqlite _time_integer_format=unix"},
+	{sqlite, 30, "_inttotime=1"},
+	{sqlite, 30, "_texttotime=1"},
+	{sqlite, 30, "_timezone=Asia/Shanghai"},
+	{sqlite, 20, "_txlock=immediate"},
+}
+
+func (g *generator) newOptions() string {
+	var options []string
+	for _, o := range dsnOptions {
+		if g.is(o.on) && g.chance(o.percent) {
+			options = append(options, pick(g, strings.Fields(o.choices)...))
+		}
+	}
+	return strings.Join(options, "&")
+}
+
+func withOptions(dsn, options string) string {
+	switch {
+	case options == "":
+		return dsn
+	case strings.Contains(dsn, "?"):
+		return dsn + "&" + options
+	}
+	return dsn + "?" + options
+}
