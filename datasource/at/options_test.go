@@ -60,9 +60,9 @@ func TestRollbackOfAWriterWithAnotherEncoding(t *testing.T) {
 
 func TestImagesDoNotDependOnSQLiteOptions(t *testing.T) {
 	e := onSQLite(t, settings{dsnSuffix: "&_texttotime=1"}, "CREATE TABLE day (day TEXT PRIMARY KEY, note TEXT)",
-		"INSERT INTO day VALUES ('2024-02-29', 'qiao:text:x')")
+		"INSERT INTO day VALUES ('2024-02-29', 'tea')")
 	ctx, x := e.global()
 	e.exec(ctx, "DELETE FROM day")
 	e.tc.rollback(x)
-	require.Equal(t, "2024-02-29|qiao:text:x\n", e.dump("SELECT * FROM day"))
+	require.Equal(t, "2024-02-29|tea\n", e.dump("SELECT * FROM day"))
 }

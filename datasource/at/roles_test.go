@@ -188,6 +188,14 @@ func TestHiddenRowsAreNotTakenForUndone(t *testing.T) {
 			require.Equal(t, before, y.dump(allDocs))
 		})
 	}
+	t.Run("a lost privilege", func(t *testing.T) {
+		y.reset(t, "ALTER ROLE BOB BYPASSRLS;"+openLog)
+		ctx, x := y.global()
+		require.NoError(t, y.transact(ctx, y.split("SET LOCAL ROLE BOB; "+addDoc)...))
+		y.run(y.names.Replace("ALTER ROLE BOB NOBYPASSRLS"))
+		_, err := y.attempt(x)
+		require.ErrorContains(t, err, "row-level security")
+	})
 	t.Run("the owner needs no permission", func(t *testing.T) {
 		before := y.reset(t, byRole+openLog+"; GRANT ALL ON undo_log TO ANN; GRANT USAGE ON ALL SEQUENCES IN SCHEMA public TO ANN")
 		ctx, x := y.owner.global()

@@ -8,8 +8,6 @@ import (
 type database interface {
 	// quote is the character around identifiers.
 	quote() byte
-	// unmarked removes what the projection has added to a value only to get it past the driver.
-	unmarked(v any) any
 	// utf8Literal is "" if an argument means the same text.
 	utf8Literal(text imagedText) string
 	// typed converts a value other than NULL that a driver returned for the column's projection.

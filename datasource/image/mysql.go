@@ -13,8 +13,7 @@ import (
 // mysqlDatabase is MySQL and MariaDB.
 type mysqlDatabase struct{}
 
-func (mysqlDatabase) unmarked(v any) any { return v }
-func (mysqlDatabase) quote() byte        { return '`' }
+func (mysqlDatabase) quote() byte { return '`' }
 
 // Projections that depend neither on the driver's settings nor on the session's character set, time zone and sql_mode.
 var (

@@ -52,7 +52,6 @@ const instantLayout = "2006-01-02 15:04:05.999999999"
 type postgresDatabase struct{}
 
 func (postgresDatabase) utf8Literal(imagedText) string { return "" }
-func (postgresDatabase) unmarked(v any) any            { return v }
 func (postgresDatabase) quote() byte                   { return '"' }
 
 // postgresProjections read columns as texts that no setting of the session changes: DateStyle, TimeZone, IntervalStyle,

@@ -58,9 +58,9 @@ var ErrValue = errors.New("the value does not fit the column's type")
 
 // FromRow builds an image row from what a driver returned for SelectList.
 func FromRow(d schema.Dialect, t *schema.Table, columns []schema.Column, values []any) (Row, error) {
-	row, db := make(Row, len(columns)), databases[d]
+	row := make(Row, len(columns))
 	for i, c := range columns {
-		v, err := Typed(d, c, db.unmarked(values[i]))
+		v, err := Typed(d, c, values[i])
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrValue, err)
 		}

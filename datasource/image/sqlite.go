@@ -3,7 +3,6 @@ package image
 import (
 	"bytes"
 	"fmt"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -24,18 +23,8 @@ func (sqliteDatabase) typed(_ schema.Column, v any) (any, error) {
 	return nil, fmt.Errorf("the driver returned a %T, which is no storage class of SQLite", v)
 }
 
-// sqliteProjection hides the declared type, by which a driver may convert a plain column. Its mark keeps a driver
-// from parsing a text that looks like a time.
-var sqliteProjection = []string{"CASE typeof(", ") WHEN 'text' THEN '" + sqliteMark + "' || ", " ELSE +", " END"}
-
-const sqliteMark = "qiao:text:"
-
-func (sqliteDatabase) unmarked(v any) any {
-	if text, ok := v.(string); ok {
-		return strings.TrimPrefix(text, sqliteMark)
-	}
-	return v
-}
+// sqliteProjection hides the declared type, by which a driver may convert a plain column.
+var sqliteProjection = []string{"+", ""}
 
 func (sqliteDatabase) projection(schema.Column) []string                    { return sqliteProjection }
 func (s sqliteDatabase) stored(c schema.Column, v any) (any, error)         { return s.typed(c, v) }

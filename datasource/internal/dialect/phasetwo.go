@@ -56,6 +56,8 @@ type Restoration struct {
 	DeferConstraints string
 	// EnterUTC switches the session's time zone for values of type image.Moment, and LeaveUTC switches it back.
 	EnterUTC, LeaveUTC string
+	// HidesRows is a query that returns a row if row-level security applies. Its argument is the table's quoted name.
+	HidesRows string
 	// SkipTakenKey is the clause by which an INSERT skips a row whose key is taken, even by a row that a policy hides.
 	SkipTakenKey func(table *schema.Table) string
 	// OneStatement means that all rows of an entry are written together, in arrays.

@@ -53,8 +53,12 @@ func (tx *transaction) checkCount(ctx context.Context, s *step, rows, blocked []
 
 // checkMissing fails unless the rows of the after image that the session has not found are really gone.
 func (tx *transaction) checkMissing(ctx context.Context, s *step, current image.Image) error {
-	if !s.table.Policies {
+	if tx.how.HidesRows == "" || len(current.Rows) >= len(s.After.Rows) {
 		return nil
+	}
+	// The cached table may be out of date, since no probe shows that a role has lost a privilege.
+	if hides, err := tx.Session.Query(ctx, tx.how.HidesRows, s.table.Quoted(tx.Dialect.ID())); err != nil || len(hides) == 0 {
+		return err
 	}
 	_, missing, err := image.Split(s.table, s.After, current)
 	for _, row := range missing.Rows {

@@ -26,11 +26,13 @@ func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 	if !ok || tx.trial {
 		return nil
 	}
-	wanted, base := map[string]string{}, e.Session
+	wanted := map[string]string{}
+	maps.Copy(wanted, e.Session)
 	if tx.ownRole {
-		base = tx.settings
+		delete(wanted, "role")
+		delete(wanted, "search_path")
+		maps.Copy(wanted, tx.settings)
 	}
-	maps.Copy(wanted, base)
 	maps.Copy(wanted, e.Settings)
 	tx.path, err = d.Switch(ctx, tx.Session, tx.path, tx.settings, wanted)
 	tx.settings, tx.switched = wanted, tx.switched || tx.path != ""

@@ -23,6 +23,7 @@ func (*Dialect) SessionSetup(bool) string {
 func (*Dialect) Restoration() dialect.Restoration {
 	return dialect.Restoration{
 		DeferConstraints: "SET CONSTRAINTS ALL DEFERRED", SkipTakenKey: skipTakenKey,
+		HidesRows:    "SELECT 1 WHERE pg_catalog.row_security_active($1::text)",
 		OneStatement: true, // foreign keys are checked at its end
 		TableName:    recordedName, Retype: image.Retyped, ChangedRows: changedRows, ColumnSlots: columnSlots,
 		Zoned:     func(declared string) bool { return strings.Contains(declared, "with time zone") },

@@ -17,6 +17,8 @@ import (
 type Dialect struct {
 	dialect.Codec
 	tables *meta.Cache
+	// parsesTexts means that the driver turns any text that looks like a time into one.
+	parsesTexts bool
 }
 
 // New returns the dialect of one database.
@@ -39,7 +41,10 @@ var escapeID = strings.NewReplacer("%", "%25", ",", "%2C")
 
 // Open derives the resource ID from the file's path and an ID in the file. The ID distinguishes equal paths on two
 // hosts, and the path a copy from its original.
-func (*Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
+func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
+	const day = "2000-01-01"
+	echo, err := dialect.QueryText(ctx, s, "SELECT '"+day+"'")
+	d.parsesTexts = err != nil || echo != day
 	path, err := dialect.QueryText(ctx, s, "SELECT file FROM pragma_database_list WHERE name = 'main'")
 	switch {
 	case err != nil:

@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -55,4 +56,26 @@ func (d *Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values
 	}
 	one := "(" + strings.Join(equal, " AND ") + ")"
 	return one + strings.Repeat(" OR "+one, len(values)-1), args
+}
+
+// SelectList puts a letter before each text if the driver would parse it. FromRow removes that.
+func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
+	if !d.parsesTexts {
+		return d.Codec.SelectList(qualifier, columns)
+	}
+	list := make([]string, len(columns))
+	for i, c := range columns {
+		list[i] = fmt.Sprintf("CASE typeof(%s) WHEN 'text' THEN 't' || %[1]s ELSE +%[1]s END", d.QuoteTable(qualifier, c.Name))
+	}
+	return strings.Join(list, ", ")
+}
+
+func (d *Dialect) FromRow(table *schema.Table, columns []schema.Column, values []any) (image.Row, error) {
+	row, err := d.Codec.FromRow(table, columns, values)
+	for i, f := range row {
+		if text, ok := f.Value.(string); ok && d.parsesTexts {
+			row[i].Value = strings.TrimPrefix(text, "t")
+		}
+	}
+	return row, err
 }
