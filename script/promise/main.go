@@ -23,7 +23,8 @@ import (
 )
 
 const usage = `Runs each release's own black-box tests, examples and samples against the working tree.
-It fails if the results differ from script/promise/releases/COMMIT.yaml.
+It fails if the results differ from script/promise/releases/COMMIT.yaml. The package
+test/differential runs the same generated cases on the last release and on the working tree.
 
 Usage, at the root of a clone with its history:
   go run ./script/promise [flags]
@@ -31,6 +32,7 @@ Usage, at the root of a clone with its history:
 Examples:
   make promise
   make promise PROMISE='--release 684ec48 --package tm,rm/...'
+  make promise PROMISE='--package test/differential'
 
 Flags:
 `
@@ -111,6 +113,10 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 			return nil, fmt.Errorf("unknown release %q: want %s", commit, strings.Join(known, " or "))
 		}
 	}
+	last, err := lastRelease(ctx, known)
+	if err != nil {
+		return nil, fmt.Errorf("find the releases in the history (a shallow clone needs git fetch --unshallow): %w", err)
+	}
 	unmatched := slices.Clone(o.packages)
 	for _, commit := range known {
 		if len(o.releases) > 0 && !slices.Contains(o.releases, commit) {
@@ -119,6 +125,9 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 		r, err := checkOut(ctx, commit, filepath.Join(scratch, commit), o.packages)
 		if err != nil {
 			return nil, fmt.Errorf("release %s: %w", commit, err)
+		}
+		if commit == last && (len(o.packages) == 0 || matchPackage(comparison, o.packages...)) {
+			r.Suites = append(r.Suites, comparisonWith(commit))
 		}
 		for _, s := range r.Suites {
 			unmatched = slices.DeleteFunc(unmatched, func(pattern string) bool { return matchPackage(s.Package, pattern) })

@@ -39,7 +39,13 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	done := 0
 	var group errgroup.Group
 	group.SetLimit(r.jobs)
+	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.Package == comparison }); i >= 0 {
+		suites = slices.Concat(suites[:i], suites[i+1:], suites[i:i+1])
+	}
 	for _, s := range suites {
+		if s.Package == comparison { // it runs last and alone, since a case that is slow counts as wrong
+			_ = group.Wait()
+		}
 		group.Go(func() error {
 			start := time.Now()
 			if err := r.run(ctx, s); err != nil {
@@ -80,7 +86,7 @@ func (r runner) run(ctx context.Context, s *suite) error {
 	}
 	s.check(func(tests []string) results {
 		only := "-run=^(" + strings.Join(tests, "|") + ")$"
-		return parseResults(goCommand("test", "-json", "-vet=off", "-count=1", "-timeout=30m", only))
+		return parseResults(goCommand(append([]string{"test", "-json", "-vet=off", "-count=1", "-timeout=30m", only}, s.args...)...))
 	})
 	return nil
 }

@@ -20,6 +20,7 @@ type suite struct {
 
 	tree        string
 	tests       []string
+	args        []string // of go test
 	differences []difference
 	omitted     bool // as a whole
 }

@@ -14,4 +14,7 @@
 //
 // The shares of refusals, errors and stopped rollbacks are printed and bounded. A seed determines a schema and its
 // cases; a failure prints the command that repeats them. For a long run, use make differential CASES=100000 SEED=42.
+//
+// TestNoRegressions, a part of make promise, gives the same generated cases to an earlier release and to the working
+// tree. Each runs in a process of its own, with concurrent callers, behind PgBouncer, or as a user with few privileges.
 package differential
