@@ -88,14 +88,29 @@ func changesRows(s *shop, direct *sql.DB, xa bool) {
 // The transaction has the pooler's only session, so a side connection would wait for it.
 func TestTheOnlySessionOfPgBouncer(t *testing.T) {
 	server := testenv.PostgreSQL(t)
-	admin := withStock(t, "pgx", server)
+	admin := withStock(t, "pgx", server,
+		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock ON DELETE CASCADE) PARTITION BY RANGE (id)",
+		"CREATE TABLE rest PARTITION OF line DEFAULT", "INSERT INTO line VALUES (2)",
+		"CREATE TABLE late (id INT PRIMARY KEY)", "INSERT INTO late VALUES (2)")
 	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
 	for _, level := range []sql.IsolationLevel{sql.LevelRepeatableRead, sql.LevelSerializable} {
 		ctx, end := s.begin()
 		ctx, cancel := context.WithTimeout(ctx, 4*time.Second)
 		defer cancel()
-		require.NoError(t, s.explicit(&sql.TxOptions{Isolation: level}, hotStock, takeHot, "DELETE FROM stock WHERE id = 2")(ctx))
+		require.NoError(t, s.explicit(&sql.TxOptions{Isolation: level}, "UPDATE late SET id = id", takeHot, "DELETE FROM stock WHERE id = 2")(ctx))
 		end(false)
 		assert.Equal(t, 200, admin.number("SELECT SUM(n) FROM stock"))
 	}
+
+	ctx, end := s.begin()
+	tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	require.NoError(t, tx.QueryRow(hotStock).Scan(new(int)))
+	admin.exec(t.Context(), "ALTER TABLE late ADD FOREIGN KEY (id) REFERENCES stock ON DELETE CASCADE")
+	_, err = tx.Exec("DELETE FROM stock WHERE id = 2")
+	assert.ErrorIs(t, err, datasource.ErrRowsMoved, "the snapshot hides the new key")
+	assert.Error(t, tx.Commit())
+	assert.NoError(t, s.explicit(&sql.TxOptions{Isolation: sql.LevelRepeatableRead}, hotStock, "DELETE FROM stock WHERE id = 2")(ctx))
+	end(false)
+	assert.Equal(t, 1, admin.number("SELECT COUNT(*) FROM late"))
 }

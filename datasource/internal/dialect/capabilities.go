@@ -138,6 +138,16 @@ func (w Writes) Plus(n int, other Writes) Writes {
 	return Writes{w.Rows + n*other.Rows, w.Inserted + n*other.Inserted, w.Statements + n*other.Statements}
 }
 
+// TableWriteCounter is a database whose snapshots may hide a foreign key, but which shows what that has changed.
+type TableWriteCounter interface {
+	// WrittenTables has, for each table that the transaction has opened for writing, a count of updated and deleted rows.
+	// It may include those of the session's earlier transactions.
+	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]int64, error)
+}
+
+// WrittenTable has the full names of a table and of the root of its partitions, which may be itself.
+type WrittenTable struct{ Name, Root string }
+
 // SessionSwitcher is a database in which a session's role and settings decide what a statement sees and does. A path
 // is a result of Settings.SearchPath.
 type SessionSwitcher interface {

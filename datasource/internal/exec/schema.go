@@ -22,7 +22,7 @@ func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 	// EXPLAIN takes no snapshot, but waits for migrations, which may be waiting for this transaction.
 	own := strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION")
 	if c.caps.CatalogSnapshots && c.tx != nil && c.state.path == "" && !own {
-		if rows, err := (outside{c.source}).Query(ctx, query, args...); err == nil { // the server may allow no further connection
+		if rows, err := (&outside{source: c.source}).Query(ctx, query, args...); err == nil { // the server may allow no further connection
 			return rows, nil
 		}
 		c.tx.readCatalog = true
@@ -31,13 +31,17 @@ func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 }
 
 // outside asks on another connection, in a transaction so that no proxy asks a replica.
-type outside struct{ source *Source }
+type outside struct {
+	source *Source
+	failed bool
+}
 
-func (q outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
+func (q *outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
 	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
 		rows, err = s.Query(ctx, query, args...)
 		return err
 	})
+	q.failed = q.failed || err != nil
 	return rows, err
 }
 
@@ -111,13 +115,14 @@ func (s *step) verify(t plan.Target) {
 // verify has the schema of a table checked before its rows change, once for each local transaction.
 // Foreign keys are checked each time, as some servers can add one without locking its parent. updated is nil if rows are deleted.
 func (t *Tx) verify(table *schema.Table, updated []string) {
+	t.guard.tables = append(t.guard.tables, table)
 	need := meta.NeedOf(table, updated == nil, updated)
 	if have, ok := t.verified[table]; ok && have >= need && need != meta.NeedReferences {
 		return
 	}
 	if probe := t.conn.dialect.Tables().Probe(table, need); probe.Lock != "" || len(probe.Queries) > 0 {
 		if t.used { // its snapshot may hide a migration
-			probe.Outside = outside{t.conn.source}
+			probe.Outside = &outside{source: t.conn.source}
 		}
 		t.conn.session.checks = append(t.conn.session.checks, schemaCheck{table, need, probe})
 	}
@@ -134,6 +139,11 @@ func (t *Tx) confirm(ctx context.Context, c schemaCheck, answers [][][]any) erro
 	}
 	if !fresh {
 		return fmt.Errorf("table %s: %w", c.table.Name, errSchemaChanged)
+	}
+	if side, ok := c.probe.Outside.(*outside); ok && side.failed && c.need == meta.NeedReferences {
+		if err := t.guard.arm(ctx, t.conn); err != nil {
+			return err
+		}
 	}
 	if c.probe.AdmitsDDL { // neither later statements nor other transactions can rely on this check
 		return nil

@@ -39,6 +39,7 @@ type step struct {
 
 func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
 	c := t.conn
+	t.guard = cascadeGuard{tables: t.guard.tables[:0]}
 	return &step{
 		Plan:    plan.Plan{Input: plan.Input{Dialect: c.dialect, Statement: r.Parsed, Args: args, LocksOnly: t.scope.LocksOnly}},
 		request: r, reads: reads, tx: t, journal: &t.journal, session: &c.session, dialect: c.dialect, caps: c.caps,
@@ -73,7 +74,9 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 		return result, err
 	}
 	if writes && !s.LocksOnly {
-		result, err = guardTriggers(ctx, s)
+		if result, err = guardTriggers(ctx, s); err == nil {
+			err = s.tx.guard.check(ctx, s.tx.conn)
+		}
 	} else {
 		result, err = s.runStrategy(ctx)
 	}

@@ -47,6 +47,8 @@ type Tx struct {
 	// verified are the tables that cannot change while it lasts; holds tell the cache so.
 	verified map[*schema.Table]meta.Need
 	holds    []func()
+	// guard belongs to the current statement.
+	guard cascadeGuard
 
 	// rollbackOnly says why the transaction cannot commit. If recoverable, ROLLBACK TO a savepoint lifts that.
 	rollbackOnly error

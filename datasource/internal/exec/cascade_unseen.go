@@ -1,0 +1,52 @@
+package exec
+
+import (
+	"context"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// cascadeGuard notices a foreign key that is younger than the transaction's snapshot, when no side connection could
+// look for one. It does so by its effect: the statement writes a table that no known key leads to.
+type cascadeGuard struct {
+	// tables are those that the statement is known to change.
+	tables []*schema.Table
+	// before is nil unless the guard is armed.
+	before map[dialect.WrittenTable]int64
+}
+
+// arm must precede the statement.
+func (g *cascadeGuard) arm(ctx context.Context, c *Conn) (err error) {
+	if counter, ok := c.dialect.(dialect.TableWriteCounter); ok && g.before == nil {
+		g.before, err = counter.WrittenTables(ctx, &c.session)
+	}
+	return err
+}
+
+func (g *cascadeGuard) check(ctx context.Context, c *Conn) error {
+	if g.before == nil {
+		return nil
+	}
+	known := map[string]bool{}
+	for _, t := range g.tables {
+		if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Trusted }) {
+			return nil // it may write any table
+		}
+		known[t.FullName()] = true
+		if t.Root != "" {
+			known[t.Root] = true
+		}
+		for _, key := range t.References {
+			known[schema.FullName(key.Schema, key.Table)] = true
+		}
+	}
+	after, err := c.dialect.(dialect.TableWriteCounter).WrittenTables(ctx, &c.session)
+	for t, rows := range after {
+		if rows != g.before[t] && !known[t.Name] && !known[t.Root] {
+			return rowsMoved(g.tables[0], "a migration has just made it change table %s too; try the transaction again", t.Name)
+		}
+	}
+	return err
+}
