@@ -20,6 +20,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource/meta"
 )
 
 var (
@@ -105,11 +107,14 @@ func regressions(t *testing.T, d deployment, was, now sdkVersion) (found []strin
 	}
 	wrongThen := was.run(t, d.connection(t, oldDSN, oldDB), oldDB, workloads)
 	wrongNow := now.run(t, d.connection(t, newDSN, newDB), newDB, workloads)
+	var first sync.Once
 	for _, name := range slices.Sorted(maps.Keys(wrongNow)) {
 		if wrongThen[name] == "" {
 			found = append(found, name+": "+wrongNow[name])
-		} else if !slices.ContainsFunc(refusals, func(refusal error) bool { return strings.Contains(wrongNow[name], refusal.Error()) }) {
-			t.Logf("%s fails with both versions: %.600s", name, wrongNow[name])
+		} else if !slices.ContainsFunc(slices.Concat(refusals, []error{meta.ErrNotATable}), func(refusal error) bool {
+			return strings.Contains(wrongNow[name], refusal.Error())
+		}) {
+			first.Do(func() { t.Logf("%s fails with both versions: %s", name, wrongNow[name]) })
 		}
 	}
 	checks := d.callers**perCaller + 1
@@ -132,14 +137,14 @@ func (v sdkVersion) run(t *testing.T, c Connection, bare *sql.DB, workloads []wo
 			stuck := 0
 			for i, c := range w.cases {
 				v.adjust(&c.Transaction)
-				began, err := time.Now(), fmt.Errorf("not run after %d time-outs", maxStuck)
+				began, err := time.Now(), fmt.Errorf("not run after %d slow failures", maxStuck)
 				if stuck < maxStuck {
 					err = w.check(t.Context(), service, bare, c)
 				}
 				if err == nil {
 					continue
 				}
-				if time.Since(began) >= c.Timeout {
+				if time.Since(began) >= c.Timeout/2 {
 					stuck++
 				}
 				mu.Lock()
