@@ -16,12 +16,12 @@ import (
 func TestEndlessDDLCausesFewScans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		scans := 0
-		s := &sign{costly: true, answers: []string{"first"}, verify: func(context.Context, Queryer, *schema.Table) (bool, error) {
+		s := &indicator{costly: true, answers: []string{"first"}, verify: func(context.Context, Queryer, *schema.Table) (bool, error) {
 			scans++
 			time.Sleep(time.Second)
 			return true, nil
 		}}
-		require.NoError(t, (&watch{signs: []*sign{s}}).start(t.Context(), nil, make([]budget, 1)))
+		require.NoError(t, (&watch{indicators: []*indicator{s}}).start(t.Context(), nil, make([]budget, 1)))
 		for i := range 1000 {
 			time.Sleep(time.Second)
 			same, err := s.check(t.Context(), nil, observation{at: time.Now()}, strconv.Itoa(i))

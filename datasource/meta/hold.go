@@ -10,7 +10,7 @@ import (
 
 // Holdable reports whether [Cache.HoldTables] makes the probe cheaper.
 func (p Probe) Holdable() bool {
-	return p.watch != nil && slices.ContainsFunc(p.watch.signs, func(s *sign) bool { return s.locked })
+	return p.watch != nil && slices.ContainsFunc(p.watch.indicators, func(s *indicator) bool { return s.locked })
 }
 
 // HoldTables keeps migrations out of tables while during runs. The probes of other transactions meanwhile leave out
@@ -28,7 +28,7 @@ func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.T
 	}
 	o := observation{conn: conn, need: NeedTable, at: time.Now()}
 	for t, w := range watches {
-		for _, s := range w.signs {
+		for _, s := range w.indicators {
 			if !s.locked {
 				continue
 			}
@@ -40,8 +40,8 @@ func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.T
 		}
 	}
 	for _, w := range watches {
-		w.holders.Add(crowd)
-		defer w.holders.Add(-crowd)
+		w.holders.Add(enoughHolders)
+		defer w.holders.Add(-enoughHolders)
 	}
 	during()
 	return nil

@@ -65,7 +65,7 @@ type Cache struct {
 
 	mu      sync.Mutex
 	entries map[name]*entry
-	// watches has the signs of each table that is still in use, also if its entry is gone.
+	// watches has the indicators of each table that is still in use, also if its entry is gone.
 	watches map[weak.Pointer[schema.Table]]*watch
 }
 
@@ -259,7 +259,7 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 	return table, nil
 }
 
-// readWatched reads a table with its signs, if the dialect needs any.
+// readWatched reads a table with its indicators, if the dialect needs any.
 func (c *Cache) readWatched(ctx context.Context, conn Queryer, n name) (t *schema.Table, w *watch, err error) {
 	if c.catalogue.watch != nil {
 		began := time.Now()

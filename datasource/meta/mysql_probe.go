@@ -39,10 +39,10 @@ func mysqlWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
 	switch rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+table); {
 	case err == nil:
-		s := &sign{need: NeedTable, query: "SHOW CREATE TABLE " + table, digest: mysqlDefinition}
+		s := &indicator{need: NeedTable, query: "SHOW CREATE TABLE " + table, digest: mysqlDefinition}
 		s.accept(mysqlDefinition(rows))
 		w.temporary = func(rows [][]any) bool { return strings.HasPrefix(firstRow(rows).text(1), "CREATE TEMPORARY ") }
-		w.signs = append(w.signs, s)
+		w.indicators = append(w.indicators, s)
 	case mysqlRefused(err): // privileges on columns do not allow it
 		listings = append(listings,
 			mysqlListing(n, "columns", "table_schema", "table_name",
@@ -60,21 +60,21 @@ func mysqlWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 		return nil, err
 	}
 	for _, query := range listings {
-		s := &sign{need: NeedTable, query: query, digest: digest, locked: true}
+		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
 		if inInnoDB {
 			s.query, s.digest = counters, mysqlActivity
 			if s.verify, err = sameAnswer(ctx, conn, query); err != nil {
 				return nil, err
 			}
 		}
-		w.signs = append(w.signs, s)
+		w.indicators = append(w.indicators, s)
 	}
-	indirect, err := mysqlIndirectSigns(ctx, conn, w, counters)
+	indirect, err := mysqlIndirectIndicators(ctx, conn, w, counters)
 	if err != nil {
 		return nil, err
 	}
-	w.signs = append(w.signs, indirect...)
-	for _, s := range w.signs {
+	w.indicators = append(w.indicators, indirect...)
+	for _, s := range w.indicators {
 		if s.query == counters {
 			s.accept(s.digest(counts))
 		}
@@ -82,10 +82,10 @@ func mysqlWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	return w, nil
 }
 
-// mysqlIndirectSigns are the signs of what no query about the table itself shows.
-func mysqlIndirectSigns(ctx context.Context, conn Queryer, w *watch, counters string) ([]*sign, error) {
+// mysqlIndirectIndicators are the indicators of what no query about the table itself shows.
+func mysqlIndirectIndicators(ctx context.Context, conn Queryer, w *watch, counters string) ([]*indicator, error) {
 	n := w.name
-	nearby := &sign{need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, ownDatabase)}
+	nearby := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, ownDatabase)}
 	tables, err := conn.Query(ctx, "SHOW TABLES")
 	if unlessRefused(err) != nil {
 		return nil, err
@@ -93,18 +93,18 @@ func mysqlIndirectSigns(ctx context.Context, conn Queryer, w *watch, counters st
 	if len(tables) > ManyTables {
 		nearby.digest = mysqlStatements
 	}
-	signs := []*sign{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, anyDatabase), costly: true}}
+	indicators := []*indicator{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, anyDatabase), costly: true}}
 	g, err := readGrants(ctx, conn, n.schema)
 	w.admitsDDL = g.oceanBase
-	unseen := &sign{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen, costly: true}
+	unseen := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen, costly: true}
 	switch {
 	case g.hidesCascades():
-		signs = append(signs, unseen)
+		indicators = append(indicators, unseen)
 	case g.hidesTriggers(n.table):
 		unseen.need, unseen.locked = NeedTable, true
-		signs = append(signs, unseen)
+		indicators = append(indicators, unseen)
 	}
-	return signs, err
+	return indicators, err
 }
 
 // nothingUnseen reports whether t has all the effects that the catalogue hides from this user.

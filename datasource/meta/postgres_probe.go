@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// The sign on PostgreSQL is the version of each row that describes the table. VACUUM and ANALYZE change these rows in
+// The indicator on PostgreSQL is the version of each row that describes the table. VACUUM and ANALYZE change these rows in
 // place, which keeps their versions. xmax reveals to an old snapshot that a row has been replaced since.
 const (
 	postgresVersions = `ARRAY(SELECT ARRAY[x.xmin, x.xmax] FROM pg_catalog.`
@@ -19,9 +19,9 @@ const (
 	postgresReferring = `ANY (ARRAY(SELECT tgconstrrelid FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid))`
 )
 
-// postgresParts are the parts of the sign. A table c pays only for those whose condition holds. No condition becomes
+// postgresParts are the parts of the indicator. A table c pays only for those whose condition holds. No condition becomes
 // true without a change in another part.
-var postgresParts = []struct{ when, sign string }{
+var postgresParts = []struct{ when, indicator string }{
 	{"true", postgresVersions + `pg_attribute AS x WHERE attrelid = c.oid AND attnum > 0)`},
 	{"true", postgresVersions + `pg_index AS x WHERE indrelid = c.oid AND indisunique)`},
 	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = c.oid)`},
@@ -52,7 +52,7 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	// One query takes the conditions and the first answer, so that no migration comes between them.
 	columns := []string{"c.oid::text", postgresLock, "concat(" + postgresClass + ")"}
 	for _, part := range postgresParts {
-		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.sign+") END")
+		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.indicator+") END")
 	}
 	rows, err := conn.Query(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
 		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", quoted)
@@ -66,22 +66,22 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 	oid, parts, answer := r.text(0), postgresClass, r.text(2)
 	for i, part := range postgresParts {
 		if versions := r.text(3 + i); versions != "" {
-			parts, answer = parts+", "+part.sign, answer+versions
+			parts, answer = parts+", "+part.indicator, answer+versions
 		}
 	}
 	from := " FROM pg_catalog.pg_class AS c WHERE c.oid = '" + oid + "'::oid"
-	table := &sign{
+	table := &indicator{
 		need: NeedTable, digest: postgresDigest, answers: []string{postgresDigest([][]any{{answer, oid}})},
 		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + postgresResolve(quoted) +
 			"::oid::text, current_setting('transaction_isolation'), " + PostgresSession,
 	}
-	referring := &sign{
+	referring := &indicator{
 		need: NeedReferences, digest: postgresDigest,
 		query: "SELECT concat(" + postgresVersions + "pg_class AS x WHERE oid = " + postgresReferring + "), " +
 			postgresVersions + "pg_attribute AS x WHERE attnum > 0 AND attrelid = " + postgresReferring + "))" + from,
 	}
 	return &watch{
-		name: n, lock: r.text(1), signs: []*sign{table, referring}, session: r.text(len(columns)),
+		name: n, lock: r.text(1), indicators: []*indicator{table, referring}, session: r.text(len(columns)),
 		snapshot: func(rows [][]any) bool {
 			r := firstRow(rows)
 			return r.text(1) == oid && !strings.HasPrefix(r.text(2), "read ")
@@ -105,7 +105,7 @@ func (p Probe) Session(answers [][][]any) string {
 	return r.text(3)
 }
 
-// postgresClass is the part of the sign that the table's own row gives.
+// postgresClass is the part of the indicator that the table's own row gives.
 const postgresClass = "ARRAY[c.xmin, c.xmax], c.relnamespace::regnamespace"
 
 // postgresDigest is the versions in the first column, whose order depends on the session's plan, and the second if any.

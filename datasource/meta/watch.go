@@ -12,29 +12,29 @@ import (
 )
 
 const (
-	// maxAnswers is how many answers a sign keeps: sessions with different settings describe one table differently.
+	// maxAnswers is how many answers an indicator keeps: sessions with different settings describe one table differently.
 	maxAnswers = 8
-	// crowd is the number of lock holders at which one is likely to be left when a probe's answers arrive.
-	crowd = 3
+	// enoughHolders is the number of lock holders at which one is likely to be left when a probe's answers arrive.
+	enoughHolders = 3
 	// holdersTrusted bounds the harm of a holder whose session was killed without its knowing.
 	holdersTrusted = 250 * time.Millisecond
 )
 
-// watch holds the signs of one version of a table. It must not refer to the table, whose lifetime bounds its own.
+// watch holds the indicators of one version of a table. It must not refer to the table, whose lifetime bounds its own.
 type watch struct {
 	name       name
 	lock       string
 	imageLocks bool
-	signs      []*sign
+	indicators []*indicator
 	// admitsDDL means that migrations do not wait for lock.
 	admitsDDL bool
 	// session is the PostgresSession that has read the table.
 	session string
 	// bySession means that sessions with different settings get different answers for the same table.
 	bySession bool
-	// temporary, if set, reports whether the first sign's rows are about a temporary table of the same name.
+	// temporary, if set, reports whether the first indicator's rows are about a temporary table of the same name.
 	temporary func(rows [][]any) bool
-	// snapshot, if set, reports whether the first sign's rows are about the same table, and come from a snapshot.
+	// snapshot, if set, reports whether the first indicator's rows are about the same table, and come from a snapshot.
 	snapshot func(rows [][]any) bool
 	// pin makes a connection with another search path find t by the name.
 	pin func(conn Queryer, t *schema.Table) Queryer
@@ -48,8 +48,8 @@ type watch struct {
 	stale atomic.Bool
 }
 
-// sign is a query whose answer changes with some part of a table's schema.
-type sign struct {
+// indicator is a query whose answer changes with some part of a table's schema.
+type indicator struct {
 	need  Need
 	query string
 	// digest reduces the rows to what matters. An empty result proves nothing.
@@ -84,7 +84,7 @@ type observation struct {
 }
 
 // answer returns the digest for s, and sends its query if that has not been done.
-func (o *observation) answer(ctx context.Context, s *sign) (string, error) {
+func (o *observation) answer(ctx context.Context, s *indicator) (string, error) {
 	if i := slices.Index(o.queries, s.query); i >= 0 {
 		return s.digest(o.answers[i]), nil
 	}
@@ -99,7 +99,7 @@ func (o *observation) answer(ctx context.Context, s *sign) (string, error) {
 // start completes the first answers. They precede the table's read, so that a migration in between shows as a change.
 func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error {
 	o := observation{conn: conn}
-	for _, s := range w.signs {
+	for _, s := range w.indicators {
 		if len(s.answers) == 0 {
 			answer, err := o.answer(ctx, s)
 			if err != nil {
@@ -118,9 +118,9 @@ func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error
 }
 
 func (w *watch) queries(need Need) []string {
-	queries := make([]string, 0, len(w.signs))
-	for _, s := range w.signs {
-		if s.need <= need && !w.held(s, crowd) && !slices.Contains(queries, s.query) {
+	queries := make([]string, 0, len(w.indicators))
+	for _, s := range w.indicators {
+		if s.need <= need && !w.held(s, enoughHolders) && !slices.Contains(queries, s.query) {
 			queries = append(queries, s.query)
 		}
 	}
@@ -128,20 +128,22 @@ func (w *watch) queries(need Need) []string {
 }
 
 // held reports whether the locks of so many other transactions make it needless to ask for s.
-func (w *watch) held(s *sign, holders int32) bool {
+func (w *watch) held(s *indicator, holders int32) bool {
 	return s.locked && w.holders.Load() >= holders && time.Since(*s.seenAt.Load()) < holdersTrusted
 }
 
-// doubts reports whether o may show an old catalogue. A snapshot shows that a row of the catalogue has been replaced,
+// fromSnapshot reports whether o may show an old catalogue. A snapshot shows that a row of the catalogue has been replaced,
 // but not that one was added, as for a foreign key or a trigger.
-func (w *watch) doubts(o observation) bool { return w.snapshot != nil && w.snapshot(o.answers[0]) }
+func (w *watch) fromSnapshot(o observation) bool {
+	return w.snapshot != nil && w.snapshot(o.answers[0])
+}
 
-// agrees reports whether the signs that o needs are still those of t.
+// agrees reports whether the indicators that o needs are still those of t.
 func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (bool, error) {
 	if w.stale.Load() {
 		return false, nil
 	}
-	for _, s := range w.signs {
+	for _, s := range w.indicators {
 		if s.need > o.need || !slices.Contains(o.queries, s.query) && w.held(s, 1) {
 			continue
 		}
@@ -152,8 +154,8 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 	return true, nil
 }
 
-// agrees reports whether one sign is still that of t.
-func (o *observation) agrees(ctx context.Context, t *schema.Table, s *sign) (bool, error) {
+// agrees reports whether one indicator is still that of t.
+func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator) (bool, error) {
 	answer, err := o.answer(ctx, s)
 	if err != nil {
 		return false, err
@@ -167,7 +169,7 @@ func (o *observation) agrees(ctx context.Context, t *schema.Table, s *sign) (boo
 
 // adopt accepts the answers of a transaction that held the lock while the table was read.
 func (w *watch) adopt(o observation) {
-	for _, s := range w.signs {
+	for _, s := range w.indicators {
 		if i := slices.Index(o.queries, s.query); i >= 0 {
 			s.accept(s.digest(o.answers[i]))
 		}
@@ -176,8 +178,8 @@ func (w *watch) adopt(o observation) {
 
 // inherit accepts the answers of an equal version, so that different sessions do not take turns at reading the table.
 func (w *watch) inherit(former *watch) {
-	for i, s := range w.signs[:min(len(w.signs), len(former.signs))] {
-		if f := former.signs[i]; f != s && f.query == s.query {
+	for i, s := range w.indicators[:min(len(w.indicators), len(former.indicators))] {
+		if f := former.indicators[i]; f != s && f.query == s.query {
 			f.mu.Lock()
 			answers := slices.Clone(f.answers[max(0, len(f.answers)-maxAnswers+2):]) // leaves room for the newest
 			f.mu.Unlock()
@@ -189,7 +191,7 @@ func (w *watch) inherit(former *watch) {
 }
 
 // check reports whether the part of the schema that s stands for is still as in t.
-func (s *sign) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
+func (s *indicator) check(ctx context.Context, t *schema.Table, o observation, answer string) (bool, error) {
 	if s.accepts(answer) {
 		return true, nil
 	}
@@ -216,13 +218,13 @@ func (s *sign) check(ctx context.Context, t *schema.Table, o observation, answer
 	return same, err
 }
 
-func (s *sign) accepts(answer string) bool {
+func (s *indicator) accepts(answer string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Contains(s.answers, answer)
 }
 
-func (s *sign) accept(answer string) {
+func (s *indicator) accept(answer string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if answer != "" && !slices.Contains(s.answers, answer) {
