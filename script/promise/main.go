@@ -91,7 +91,7 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	// The releases' test helpers read these. No test may skip because a server is missing.
-	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1"}
+	env := []string{"QIAO_TEST_QIAO=" + qiao, "QIAO_TEST_QIAO_DEMO=" + qiao, "QIAO_REQUIRE_ALL=1", "QIAO_INTEGRATION=1"}
 	runner{o.jobs, o.compileOnly, env, report{os.Stdout, o.json}}.runAll(ctx, releases)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"regexp"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -42,7 +43,7 @@ func newWorkload(t *testing.T, d deployment, bare *sql.DB, caller, cases int) wo
 	stream := uint64(slices.Index(deployments, d)<<8 + caller)
 	g := &generator{Rand: rand.New(rand.NewPCG(*firstSeed, stream)), database: d.database(), options: d.options, names: 100 * caller, rows: snapshot{}}
 	b := &workloadBuilder{generator: g, t: t, bare: bare, caller: caller}
-	initial := b.createTables()
+	initial := b.createTables(d)
 	for len(b.cases) < cases {
 		last := len(b.cases) == cases-1
 		tx := b.transaction(d, last)
@@ -75,9 +76,12 @@ func (b *workloadBuilder) setUp(s statement) error {
 }
 
 // createTables returns the description of their rows.
-func (b *workloadBuilder) createTables() string {
+func (b *workloadBuilder) createTables(d deployment) string {
 	parent := b.createTable(nil)
 	for _, text := range slices.Concat(fixedTables, parent, b.createTable(b.tables[0])) {
+		if d.limited && strings.Contains(text, "SIGNAL") {
+			continue // a guard that MySQL hides can block a rollback, and with it all later cases
+		}
 		require.NoError(b.t, b.setUp(statement{text: text}), text)
 	}
 	b.dump = []Statement{b.own(statement{text: "SELECT * FROM tally", query: true})}
