@@ -77,16 +77,16 @@ func (s *source) writesAt(i int) bool {
 	switch {
 	case s.punct(i-1, '.'), s.word(i-1, "FOR"), s.word(i-2, "NO", "KEY"): // a name, or FOR NO KEY UPDATE
 		return false
-	case s.Dialect == schema.PostgreSQL && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
+	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
 		return s.quotesWrite(i)
-	case s.Dialect == schema.PostgreSQL && s.word(i, "COPY"):
+	case s.procedural && s.word(i, "COPY"):
 		begins := i == 0 || s.punct(i-1, ';') || s.word(i-1, "BEGIN") || s.word(i-1, "THEN") || s.word(i-1, "ELSE") || s.word(i-1, "LOOP")
 		w := walker{source: s, at: i + 2}
 		_ = w.acceptPunct('.') && w.accept("")
 		w.parenthesized()
 		return begins && !s.word(i+1, "END") && w.accept("FROM")
 	case s.punct(i+1, '('): // REPLACE() is a function of texts, but MySQL updates joins in parentheses
-		return s.Dialect == schema.MySQL && s.word(i, "UPDATE")
+		return s.updatesJoins && s.word(i, "UPDATE")
 	}
 	return slices.ContainsFunc(writeWords, func(word string) bool { return s.word(i, word) })
 }

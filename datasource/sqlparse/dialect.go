@@ -35,6 +35,8 @@ type dialect struct {
 	wrapped bool
 	// lockless: FOR UPDATE is not part of the language, and is left out.
 	lockless bool
+	// procedural: functions may use DO, EXECUTE (…) and COPY. updatesJoins: a parenthesis may follow UPDATE.
+	procedural, updatesJoins bool
 	// pipesAreOr: || may mean OR. backslashEscapes: a backslash in a plain string escapes the next byte.
 	pipesAreOr, backslashEscapes bool
 }
