@@ -164,7 +164,7 @@ overload: build ## a server on 15 % of a processor that is asked for three times
 
 docs: ## regenerate what is generated under docs/
 	go test ./server/config -run Documentation -update
-	go test ./server/txn ./server/api ./server/daemon -run Document -rewrite
+	go test ./protocol/ext ./server/txn ./server/api ./server/daemon -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
 chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time

@@ -39,6 +39,7 @@ func (t *tally) mayImport(row Package) map[string]bool {
 }
 
 func (t *tally) checkPackages() {
+	headKeys := t.headKeys()
 	for _, dir := range slices.Sorted(maps.Keys(t.packages)) {
 		p := t.packages[dir]
 		if !slices.ContainsFunc(p.files, func(f sourceFile) bool { return !f.test && !ast.IsGenerated(f.ast) }) {
@@ -57,6 +58,7 @@ func (t *tally) checkPackages() {
 			}
 			t.checkImports(file, allowed)
 			t.checkDialects(file)
+			t.checkHeadKeys(file, headKeys)
 			if row.Pure {
 				t.checkPurity(file)
 			}

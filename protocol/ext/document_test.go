@@ -1,0 +1,148 @@
+package ext
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"os"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+const (
+	root = "../.."
+	page = root + "/docs/extensions.md"
+)
+
+var (
+	rewrite = flag.Bool("rewrite", false, "write the generated parts of docs/extensions.md")
+	// generated matches a part of the page, and the source file that it comes from.
+	generated = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
+	wireTypes = map[string]string{"bool": "flag", "int": "number", "uint64": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
+	jsonTypes = map[string]string{"bool": "boolean", "string": "string"}
+)
+
+func read(t *testing.T, name string) string {
+	text, err := os.ReadFile(name)
+	require.NoError(t, err)
+	return string(text)
+}
+
+func TestDocumentIsCurrent(t *testing.T) {
+	have := read(t, page)
+	want := generated.ReplaceAllStringFunc(have, func(part string) string {
+		match := generated.FindStringSubmatch(part)
+		return match[1] + describeFile(t, match[2]) + "\n<!-- end -->"
+	})
+	if *rewrite {
+		require.NoError(t, os.WriteFile(page, []byte(want), 0o644))
+		return
+	}
+	require.Equal(t, want, have, "the page is stale: run make docs")
+}
+
+func oneLine(c *ast.CommentGroup) string { return strings.Join(strings.Fields(c.Text()), " ") }
+
+func describeFile(t *testing.T, name string) (text string) {
+	file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.ParseComments)
+	require.NoError(t, err)
+	for _, decl := range file.Decls {
+		d, ok := decl.(*ast.GenDecl)
+		if !ok {
+			continue
+		}
+		switch spec := d.Specs[0].(type) {
+		case *ast.ValueSpec:
+			if types.ExprString(spec.Type) == "Capabilities" {
+				text += "\n| Capability | Meaning |\n|---|---|\n"
+				for i, name := range capabilityNames {
+					text += fmt.Sprintf("| `%s` | %s |\n", name, oneLine(d.Specs[i].(*ast.ValueSpec).Comment))
+				}
+			}
+		case *ast.TypeSpec:
+			if s, ok := spec.Type.(*ast.StructType); ok && spec.Name.IsExported() {
+				text += describeType(t, spec.Name.Name, d.Doc.Text(), s)
+			}
+		}
+	}
+	return text
+}
+
+func describeType(t *testing.T, name, doc string, s *ast.StructType) string {
+	var rows string
+	for _, f := range s.Fields.List {
+		if f.Tag == nil || f.Tag.Value == "`json:\"-\"`" {
+			continue
+		}
+		tag, goType := reflect.StructTag(strings.Trim(f.Tag.Value, "`")), types.ExprString(f.Type)
+		keys, kind := strings.ReplaceAll(tag.Get("head"), ",", "`, `"), cmp.Or(wireTypes[goType], "text")
+		if member, _, _ := strings.Cut(tag.Get("json"), ","); member != "" {
+			keys, kind = member, cmp.Or(jsonTypes[goType], "object")
+		}
+		assert.NotEmpty(t, f.Doc.Text(), "say what %s of %s means", keys, name)
+		rows += fmt.Sprintf("| `%s` | %s | %s |\n", keys, kind, oneLine(f.Doc))
+	}
+	text := fmt.Sprintf("\n### %s\n\n%s", name, doc)
+	if rows != "" {
+		text += "\n| Key | Value | Meaning |\n|---|---|---|\n" + rows
+	}
+	if i := slices.IndexFunc(examples, func(e example) bool { return reflect.TypeOf(e.value).Name() == name }); i >= 0 {
+		for key := range headOf(examples[i].wire) {
+			assert.Contains(t, text, "`"+key+"`")
+		}
+		text += "\nExample: `" + strings.ReplaceAll(examples[i].wire, "&", " ") + "`\n"
+	}
+	return text
+}
+
+func TestEveryKeyHasAGoldenExample(t *testing.T) {
+	for _, key := range regexp.MustCompile(`Head\w+ += "(.*)"`).FindAllStringSubmatch(read(t, "../keys.go"), -1) {
+		assert.True(t, slices.ContainsFunc(examples, func(e example) bool { return has(headOf(e.wire), key[1]) }), key[1])
+	}
+}
+
+// Each pattern finds names that are sent or stored, in a file or below a directory.
+func TestDocumentHasEveryName(t *testing.T) {
+	document := read(t, page)
+	for _, source := range [][2]string{
+		{"protocol/keys.go", `= "([a-z][\w-]*)"`},
+		{"protocol/ext", `Code = "(.*)"`},
+		{"client datasource internal protocol rm saga server", `"(qiao::[\w-]+)|json:"(qiao-[\w-]+)|"(qiao-[\w-]+)":`},
+		{"internal/rowdiff protocol/outline.go datasource/xa/origin.go datasource/undo/shape.go server/callback/branch.go", `json:"([\w:-]+)`},
+		{"datasource/undo", "Extension = \"(.*)\"|raw\\(`,\"(\\w+)\":"},
+		{"datasource/internal/rollback/origin.go datasource/internal/dialect/dialect.go", `json:"([\w-]+)`},
+		{"saga/machine", `= "(\w+)" +// ours`},
+		{"saga/code", `(?:key|code)[A-Z]\w* += "(\w+)"`},
+		{"storage", `Label[A-Z]\w* = "(.*)"`},
+		{"storage/redis", `"(qiao_\w+)"|prefix \+ "(QIAO_\w+)"`},
+		{"script/server/db script/client", `CREATE TABLE.*\b(qiao_\w+)`},
+	} {
+		pattern, found := regexp.MustCompile(source[1]), 0
+		for _, dir := range strings.Fields(source[0]) {
+			require.NoError(t, fs.WalkDir(os.DirFS(root), dir, func(name string, _ fs.DirEntry, err error) error {
+				if err != nil || path.Ext(name) != ".go" && path.Ext(name) != ".sql" || strings.HasSuffix(name, "_test.go") {
+					return err
+				}
+				for _, match := range pattern.FindAllStringSubmatch(read(t, path.Join(root, name)), -1) {
+					if found++; !strings.Contains(document, "`"+cmp.Or(match[1:]...)+"`") {
+						t.Errorf("%s: describe `%s` in docs/extensions.md", name, cmp.Or(match[1:]...))
+					}
+				}
+				return nil
+			}))
+		}
+		assert.NotZero(t, found, "%s finds nothing in %s", source[1], source[0])
+	}
+}

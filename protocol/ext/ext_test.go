@@ -1,0 +1,206 @@
+package ext
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"net/url"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// example is a value with its head map, written as a URL query. Releases send these, so they must not change.
+type example struct {
+	value  any
+	wire   string
+	encode func(any) Head
+	decode func(Head) any
+}
+
+func golden[E interface{ Head() Head }](parse func(Head) E, value E, wire string) example {
+	return example{value, wire, func(v any) Head { return v.(E).Head() }, func(h Head) any { return parse(h) }}
+}
+
+func first[E, X any](parse func(Head) (E, X)) func(Head) E {
+	return func(h Head) E { e, _ := parse(h); return e }
+}
+
+func zero[E any](Head) (e E) { return e }
+
+func headOf(wire string) (h Head) {
+	values, _ := url.ParseQuery(wire)
+	for key := range values {
+		if h == nil {
+			h = Head{}
+		}
+		h[key] = values.Get(key)
+	}
+	return h
+}
+
+const olderNode = Extended | CanCheckTables | CanShare | CanClaim
+
+var examples = []example{
+	golden(ParseHello, Hello{Capabilities: Client, Databases: "a1,,b2"}, "qiao=1&qiao-capabilities=inquiry&qiao-databases=a1,,b2"),
+	golden(ParseHello, Hello{Capabilities: Extended | CanInquire, Token: "secret"}, "qiao=1&qiao-token=secret"),
+	golden(ParseHello, Hello{Capabilities: Extended | Listed}, "qiao=1&qiao-capabilities="),
+	golden(ParseHello, Hello{}, ""),
+	golden(ParseWelcome, Welcome{Capabilities: Node}, "qiao=1&qiao-capabilities=reserve,tables,sharing,claim&qiao-reserve=1"),
+	golden(ParseWelcome, Welcome{Capabilities: Node | ReserveFirst}, "qiao=1&qiao-capabilities=reserve,reserve-first,tables,sharing,claim&qiao-reserve=first"),
+	golden(ParseWelcome, Welcome{Capabilities: olderNode | CanReserve}, "qiao=1&qiao-reserve=1"),
+	golden(ParseWelcome, Welcome{Capabilities: olderNode | CanReserve | ReserveFirst}, "qiao=1&qiao-reserve=first"),
+	golden(ParseWelcome, Welcome{olderNode, "no"}, "qiao=1&qiao-reason=no"),
+	golden(ParseWelcome, Welcome{}, ""),
+	golden(ParseBegin, Begin{BusinessKey: "order-4711"}, "qiao-key=order-4711"),
+	golden(ParseBegin, Begin{Idempotency: "5.07.09."}, "qiao-claim=5.07.09."),
+	golden(ParseBegin, Begin{}, ""),
+	golden(ParseRollback, Rollback{"timeout", true}, "qiao-cause=timeout&qiao-late=1"),
+	golden(ParseRollback, Rollback{}, ""),
+	golden(first(ParseOutcome), Outcome{Status: protocol.StatusFinished, NeverCommitted: true}, "qiao-status=15&qiao-never=1"),
+	golden(first(ParseOutcome), Outcome{Status: protocol.StatusRollbacked, Conflict: Conflict{"h:1:2", "row", ""}}, "qiao-status=11&qiao-holder=h:1:2&qiao-conflict=row"),
+	golden(ParseRegister, Register{"k1", Millis{1500, true}, 8}, "qiao-request=k1&qiao-wait=1500&qiao-shared=8"),
+	golden(ParseRegister, Register{Wait: MillisOf(0)}, "qiao-wait=0"),
+	golden(ParseRegister, Register{}, ""),
+	golden(ParseConflict, Conflict{Holder: "10.0.0.1:8091:42"}, "qiao-holder=10.0.0.1:8091:42"),
+	golden(ParseConflict, Conflict{"h:1:2", "row", "cycle"}, "qiao-holder=h:1:2&qiao-conflict=row&qiao-deadlock=cycle"),
+	golden(zero, AskSharing{}, "qiao-sharing=1"),
+	golden(ParseClaim, Claim{"d1", "m7"}, "qiao-delivery=d1&qiao-request=m7"),
+	golden(ParseRelease, Release{protocol.ReleaseHolder, "k1"}, "qiao-release=holder&qiao-reserve=k1"),
+	golden(ParseRelease, Release{Scope: protocol.ReleaseTransaction}, "qiao-release=transaction&qiao-reserve="),
+	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8"),
+	golden(zero, CheckTables{}, "qiao-tables=1"),
+	golden(ParseCheckRows, CheckRows{Millis{2500, true}}, "qiao-wait=2500"),
+	golden(ParseFailure, Failure{Store: protocol.Unwritten, Leaving: true}, "qiao-store=unwritten&qiao-leaving=1"),
+	golden(ParseFailure, Failure{Code: CodeMaxBranches}, "qiao-code=max-branches"),
+	golden(ParseFailure, Failure{Busy: Millis{20, true}, Again: protocol.MaybeWritten, Final: true}, "qiao-busy=20&qiao-again=unknown&qiao-refused=1"),
+	golden(first(ParseLink), Link{"a:8091", "b:8091", "b", Extended}, "qiao=1&qiao-node=a:8091&qiao-meant=b:8091&qiao-member=b"),
+	golden(first(ParseLink), Link{Node: "b:8091", Capabilities: CanHTTP}, "qiao-node=b:8091&qiao-http=1"),
+	golden(first(ParseLink), Link{Node: "b:8091", Capabilities: Listed | CanHTTP}, "qiao-node=b:8091&qiao-http=1&qiao-capabilities=http"),
+	golden(first(ParseChannel), Channel{Number: 7, Capabilities: Client}, "qiao-channel=7&qiao=1&qiao-capabilities=inquiry"),
+	golden(first(ParseChannel), Channel{7, netip.MustParseAddrPort("10.0.0.2:5"), true, CanInquire}, "qiao-channel=7&qiao-address=10.0.0.2:5&qiao-unnamed="),
+	golden(first(ParseUndelivered), Undelivered{"left", true}, "qiao-undelivered=left&qiao-gone="),
+	{
+		Forwarded{"shop:10.0.0.2:5", "g", true, true}, "qiao-client=shop:10.0.0.2:5&qiao-group=g&qiao=1&qiao-own-only=1",
+		func(v any) Head { return v.(Forwarded).Head(nil) }, func(h Head) any { return ParseForwarded(h) },
+	},
+	golden(first(ParseOperate), Operate{}, "qiao-operate="),
+	golden(ParseNote, Note{State: NoteMoved}, "qiao-note=moved"),
+	golden(ParseNote, Note{"full", protocol.Unwritten}, "qiao-note=full&qiao-store=unwritten"),
+}
+
+func TestGoldenHeads(t *testing.T) {
+	for _, e := range examples {
+		assert.Equal(t, headOf(e.wire), e.encode(e.value), e.wire)
+		assert.Equal(t, e.value, e.decode(headOf(e.wire)), e.wire)
+	}
+}
+
+func TestGoldenBodies(t *testing.T) {
+	tables := CheckTables{[]string{"t", "u"}}
+	assert.Equal(t, "t:;u:;", tables.LockKey())
+	assert.Equal(t, tables, ParseCheckTables("t:;u:;"))
+	assert.Empty(t, CheckTables{}.LockKey())
+
+	for data, want := range map[string]string{"": `{"autoCommit":false}`, `{"qiao-origin":{}}`: `{"qiao-origin":{},"autoCommit":false}`} {
+		assert.Equal(t, want, WithHoldsLocks(data))
+		assert.True(t, HoldsLocks(want))
+	}
+	assert.True(t, HoldsLocks(`{"autoCommit": false, "skipCheckLock": true}`))
+	assert.False(t, HoldsLocks(`{"own":{"a":1,"autoCommit":false}}`))
+
+	m := Inquiry{"h:1:2", "pay", protocol.TypeTCC}.Message(5)
+	assert.Equal(t, &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
+		XID: "qiao::inquiry", ResourceID: "qiao::inquiry", BranchID: 5, Type: protocol.TypeTCC, ApplicationData: `{"xid":"h:1:2","resource":"pay"}`,
+	}}, m)
+	assert.Equal(t, `qiao::inquiry{"busy":true}`, Report{Busy: true}.Answer(m).(*protocol.BranchCommitResult).Message)
+}
+
+func TestEachLockQuerySelectsItsOperation(t *testing.T) {
+	for op, h := range map[Op]Head{
+		OpAskSharing: AskSharing{}.Head(), OpClaim: Claim{"d", "m"}.Head(), OpRelease: Release{protocol.ReleaseHolder, "k"}.Head(),
+		OpReserve: Reserve{Holder: "k"}.Head(), OpCheckTables: CheckTables{}.Head(), OpCheckRows: CheckRows{MillisOf(0)}.Head(),
+	} {
+		assert.Equal(t, op, OpOf(h))
+	}
+}
+
+func TestAListReplacesDetection(t *testing.T) {
+	assert.Equal(t, Extended|Listed|CanClaim, ParseWelcome(headOf("qiao=1&qiao-reserve=1&qiao-capabilities=future,claim")).Capabilities)
+}
+
+func TestAClientCannotForgeItsIdentity(t *testing.T) {
+	got := Forwarded{ClientID: "a"}.Head(headOf("qiao=1&qiao-own-only=1&qiao-client=b&qiao-group=b&qiao-request=k"))
+	assert.Equal(t, headOf("qiao-client=a&qiao-group=&qiao-request=k"), got)
+}
+
+func TestWordsCountOnlyWithoutACode(t *testing.T) {
+	older := errors.New("it has 2 branches, as many as max-branches allows")
+	assert.Equal(t, CodeMaxBranches, CodeOf(ParseFailure(nil).Code.Wrap(older)))
+	assert.Equal(t, CodeRefused, CodeOf(CodeRefused.Wrap(older)))
+	assert.Equal(t, CodeMaxBranches, CodeOf(fmt.Errorf("step: %w", CodeMaxBranches.Wrap(errors.New("reworded")))))
+	assert.Empty(t, CodeOf(nil))
+
+	const note = "qiao-note=the outcome of the batch is unknown"
+	assert.Equal(t, protocol.MaybeWritten, ParseNote(headOf(note)).Store)
+	assert.Equal(t, protocol.Unwritten, ParseNote(headOf(note+"&qiao-store=unwritten")).Store)
+}
+
+var sink Head
+
+func TestTheHotPathAllocatesOnlyItsMaps(t *testing.T) {
+	full := headOf("qiao-request=k&qiao-reserve=k&qiao-wait=1500&qiao-shared=8&qiao-status=9&qiao-client=c")
+	assert.Zero(t, testing.AllocsPerRun(10, func() {
+		for _, h := range []Head{nil, full} {
+			_, _, _, _, _, _ = OpOf(h), ParseBegin(h), ParseRegister(h), ParseReserve(h), ParseFailure(h), ParseForwarded(h)
+			_, _ = ParseOutcome(h)
+		}
+		HoldsLocks(WithHoldsLocks(""))
+		sink = Begin{}.Head()
+	}))
+	oneMap := testing.AllocsPerRun(10, func() { sink = Head{"k": "v"} })
+	assert.Equal(t, 3*oneMap, testing.AllocsPerRun(10, func() {
+		sink = Register{"k", MillisOf(0), 8}.Head()
+		sink = Reserve{"k", MillisOf(0), 8}.Head()
+		sink = Outcome{Status: protocol.StatusCommitted}.Head()
+	}))
+}
+
+// Whatever a decoder makes of a head map survives encoding, so nodes agree on a request that they pass on.
+func FuzzDecoders(f *testing.F) {
+	var keys []string
+	values := []string{"", "0", "-1", "+7", "1e3", "128", "2147483648", "99999999999999999999", ",,", ":;:", "[::1%x]:1", "\xff\x00", `{"xid":1}`}
+	for _, e := range examples {
+		h := headOf(e.wire)
+		keys, values = append(keys, slices.Sorted(maps.Keys(h))...), append(values, slices.Sorted(maps.Values(h))...)
+	}
+	for seed, text := range values {
+		f.Add(uint64(seed), text)
+	}
+	f.Fuzz(func(t *testing.T, seed uint64, text string) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		for range 20 {
+			h := Head{keys[random.IntN(len(keys))]: text}
+			for range random.IntN(60) {
+				h[keys[random.IntN(len(keys))]] = values[random.IntN(len(values))]
+			}
+			_, invalid := ParseChannel(h)
+			for _, e := range examples {
+				if _, is := e.value.(Channel); !is || invalid == nil {
+					require.Equal(t, e.decode(h), e.decode(e.encode(e.decode(h))), h)
+				}
+			}
+		}
+		tables := ParseCheckTables(text)
+		require.Equal(t, tables, ParseCheckTables(tables.LockKey()))
+		HoldsLocks(text)
+		ParseInquiry(&protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: inquiryMarker, ApplicationData: text}})
+		ParseReport(&protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{TxResult: protocol.Failure(0, inquiryMarker+text)}})
+	})
+}

@@ -1,0 +1,44 @@
+package tidy
+
+import (
+	"go/ast"
+	"strings"
+)
+
+// headKeys returns the names and the quoted values of package protocol's Head constants.
+func (t *tally) headKeys() map[string]bool {
+	keys := map[string]bool{}
+	if t.packages["protocol"] == nil {
+		return keys
+	}
+	for _, file := range t.packages["protocol"].files {
+		for n := range ast.Preorder(file.ast) {
+			if spec, ok := n.(*ast.ValueSpec); ok && strings.HasPrefix(spec.Names[0].Name, "Head") && len(spec.Values) == 1 {
+				keys[spec.Names[0].Name] = true
+				if value, ok := spec.Values[0].(*ast.BasicLit); ok && value.Value != `"qiao"` { // that word has other uses
+					keys[value.Value] = true
+				}
+			}
+		}
+	}
+	return keys
+}
+
+// checkHeadKeys keeps the keys of the head map in protocol/ext.
+func (t *tally) checkHeadKeys(file sourceFile, keys map[string]bool) {
+	if strings.HasPrefix(file.name, "protocol/ext/") || file.name == "protocol/keys.go" {
+		return
+	}
+	for n := range ast.Preorder(file.ast) {
+		var word string
+		switch n := n.(type) {
+		case *ast.Ident:
+			word = n.Name
+		case *ast.BasicLit:
+			word = n.Value
+		}
+		if keys[word] {
+			t.add(file.name, t.line(n.Pos()), "head", "%s is a key of the head map: use a type of protocol/ext", word)
+		}
+	}
+}
