@@ -40,8 +40,8 @@ type group struct {
 	// takenKeys are the records of the idempotency keys that the group wants, by name; newKeys are the new ones among them.
 	takenKeys map[string]storage.Claim
 	newKeys   []storage.Claim
-	// doubts: an attempt has failed, so that nothing is taken for granted.
-	doubts bool
+	// uncached: an attempt has failed, so that nothing is taken for granted.
+	uncached bool
 }
 
 // record is a transaction as the database has it.

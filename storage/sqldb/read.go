@@ -115,7 +115,7 @@ func (g *group) read(ctx context.Context, tx querier, s *Store) error {
 	others := g.xids()
 	var known map[string]*record
 	var begun []int64
-	if !g.doubts {
+	if !g.uncached {
 		known, others = s.cache.lookup(others)
 		begun, others = g.beginnings(others)
 	}

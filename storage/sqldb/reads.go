@@ -77,7 +77,7 @@ func (s *Store) takeOver(ctx context.Context, x string) (state storage.State, er
 	var overwritten protocol.GlobalStatus
 	err = s.inTransaction(ctx, func(tx *sql.Tx) error {
 		state, damaged, overwritten = storage.State{}, nil, protocol.StatusUnKnown
-		g := &group{doubts: true, batches: []*storage.Batch{{XID: x}}, results: make([]error, 1), wanted: make([][]storage.RowKey, 1)}
+		g := &group{uncached: true, batches: []*storage.Batch{{XID: x}}, results: make([]error, 1), wanted: make([][]storage.RowKey, 1)}
 		if err := g.read(ctx, tx, s); err != nil {
 			return err
 		}

@@ -100,7 +100,7 @@ func (w *writer) commit(batches []*storage.Batch, others bool) ([]error, error) 
 	started := time.Now()
 	for attempt := 1; ; attempt++ {
 		g := newGroup(batches)
-		g.doubts = attempt > 1
+		g.uncached = attempt > 1
 		wrote, err := w.try(g)
 		if err == nil {
 			s.count(g, wrote)
@@ -169,7 +169,7 @@ func (w *writer) try(g *group) (wrote bool, err error) {
 	if err := g.read(ctx, tx, s); err != nil {
 		return false, err
 	}
-	if !g.doubts && !s.cache.foreign() { // a Java coordinator may have released any lock
+	if !g.uncached && !s.cache.foreign() { // a Java coordinator may have released any lock
 		g.skipUntouched()
 	}
 	if err := g.classify(ctx, tx, s.dialect, s.rowKeys); err != nil {
