@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -43,8 +44,8 @@ func problemOf(state *storage.State, item *operator.Transaction) operator.Proble
 		p.Resource = g.ApplicationID + "#" + g.Group
 	}
 	message, _, _ := strings.Cut(redact(cause.Text, state), "\n")
-	if match := dirtyTable.FindStringSubmatch(message); match != nil && cause.Final() {
-		p.Table, message = match[1], ""
+	if table := changedTable(cause.Rows, message); table != "" && cause.Final() {
+		p.Table, message = table, ""
 	}
 	switch {
 	case item.Phase == operator.Open && item.Lingers:
@@ -65,6 +66,21 @@ func problemOf(state *storage.State, item *operator.Transaction) operator.Proble
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %t %s", p, txn.Commits(state), variable.ReplaceAllString(message, "0")))
 	p.ID = fmt.Sprintf("%x", sum[:4])
 	return p
+}
+
+// changedTable names the table of a dirty rollback. Older SDKs send no report, so their message is read.
+func changedTable(report, message string) string {
+	if d := rowdiff.Decode(report); d != nil {
+		row := d.Rows[0]
+		if row.Schema == "" || row.Schema == "public" { // as in the message
+			return row.Table
+		}
+		return row.Schema + "." + row.Table
+	}
+	if match := dirtyTable.FindStringSubmatch(message); match != nil {
+		return match[1]
+	}
+	return ""
 }
 
 // mainProblem prefers a failure that retries cannot fix, and does not depend on the order in which answers came.
