@@ -3,6 +3,7 @@ package saga_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -29,6 +30,7 @@ func (s earlierRelease) Write(ctx context.Context, b *machine.Batch) error {
 			m = maps.Clone(m)
 			delete(m, "fields")
 			delete(m, "unreadable")
+			delete(m, "writeOnly")
 			return m
 		}
 		return v
@@ -43,6 +45,9 @@ func (s earlierRelease) Write(ctx context.Context, b *machine.Batch) error {
 			stripped = append(stripped, &own)
 		}
 		return stripped
+	}
+	if b.Insert != nil {
+		delete(b.Insert.StartParams, "writeOnly")
 	}
 	own := *b
 	own.Begun, own.Done = strip(b.Begun), strip(b.Done)
@@ -191,6 +196,57 @@ func TestARenamedFieldStopsTheSaga(t *testing.T) {
 			require.NoError(t, b.resume(t, id))
 			assert.Equal(t, []string{"{a 70}"}, b.refunds)
 		})
+	}
+}
+
+// audited writes a member that it does not read back.
+type audited struct {
+	Amount int    `json:",omitempty"`
+	Note   string `json:",omitempty"`
+	by     string
+}
+
+func (a audited) MarshalJSON() ([]byte, error) {
+	type plain audited
+	return json.Marshal(struct {
+		plain
+		By string `json:",omitempty"`
+	}{plain(a), a.by})
+}
+
+// auditedCents is audited after a rename.
+type auditedCents struct {
+	Cents int `json:",omitempty"`
+}
+
+func (a auditedCents) MarshalJSON() ([]byte, error) {
+	type plain auditedCents
+	return json.Marshal(plain(a))
+}
+
+func TestAMemberThatMarshalJSONAddsIsNoChange(t *testing.T) {
+	for _, source := range valueSources {
+		for _, value := range []audited{{Amount: 70, by: "ann"}, {Amount: 70}} {
+			forBothLogs(t, source, func(t *testing.T, log, writer sagalog.Store) {
+				b := deploy(t, writer, source, value)
+				id := b.start()
+				if source == "signal" {
+					require.NoError(t, b.Signal(t.Context(), id, "paid", value, saga.SignalOptions{}))
+					synctest.Wait()
+				}
+				require.NoError(t, b.Close(t.Context()))
+				if source == "pending signal" {
+					require.NoError(t, b.Signal(t.Context(), id, "paid", value, saga.SignalOptions{}))
+				}
+				require.NoError(t, b.Signal(t.Context(), id, "cancel", 0, saga.SignalOptions{}))
+				if writer == log {
+					require.ErrorIs(t, deploy(t, log, source, auditedCents{}).resume(t, id), saga.ErrChanged)
+				}
+				b = deploy(t, log, source, value)
+				require.NoError(t, b.resume(t, id))
+				assert.Equal(t, []string{"{70  }"}, b.refunds)
+			})
+		}
 	}
 }
 

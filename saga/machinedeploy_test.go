@@ -111,6 +111,21 @@ func (s *seller) finishes(e *saga.Engine, id string) {
 	assert.Equal(s.t, []int{70}, s.refunded)
 }
 
+// Java and the first releases take each start parameter that is not null for a variable.
+func TestOtherEnginesFindNoExtraVariableInTheRoot(t *testing.T) {
+	for _, input := range []string{`"$.#root"`, `{"all": ["$.#this"]}`, `"$.keySet()"`} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSeller(t)
+			id := s.interrupt(nil, saleWith(input))
+			log, err := openSQLite(t, s.path, "b").Load(t.Context(), id)
+			require.NoError(t, err)
+			for name, value := range log.Instance.StartParams {
+				assert.Equal(t, name == "order", value != nil, "%s: %s", input, name)
+			}
+		})
+	}
+}
+
 func TestAMachineThatADeployBreaksGoesToAnotherNode(t *testing.T) {
 	never := func(inCents) { t.Error("a wrong refund") }
 	cents := func() inCents { return inCents{70} }
@@ -122,6 +137,7 @@ func TestAMachineThatADeployBreaksGoesToAnotherNode(t *testing.T) {
 	}{
 		"parameter":       {old: []string{sale}, after: services{"refund": never}, want: saga.ErrChanged},
 		"start parameter": {old: []string{saleWith(`"$.[order]"`)}, after: services{"refund": never}, want: saga.ErrChanged},
+		"all variables":   {old: []string{saleWith(`"$.#root.get('paid')"`)}, after: services{"refund": never}, want: saga.ErrChanged},
 		"inner parameter": {old: []string{salePayment, nestedSale}, after: services{"refund": never}, want: saga.ErrChanged},
 		"another type":    {old: []string{sale}, after: services{"refund": func([]int) {}}, want: saga.ErrChanged},
 		"result": {old: []string{saleWith(`{"amount": "$.[paid].Amount"}`)}, after: services{"charge": cents}, want: saga.ErrChanged,

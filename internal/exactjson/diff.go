@@ -26,15 +26,40 @@ type Member struct {
 	Parent, Name string
 	// kind is the Go type of its generic JSON value; nil if it is null or omitted.
 	kind reflect.Type
+	// lossy means that its object may write members that it cannot read back.
+	lossy bool
 }
 
 func (m Member) String() string { return strings.TrimPrefix(m.Parent+"."+m.Name, ".") }
 
 // LooksRenamed reports whether an unread member has an unset sibling of the same JSON type.
 func (d Difference) LooksRenamed() bool {
-	return slices.ContainsFunc(d.Unread, func(a Member) bool {
+	return !d.MayBeWriteOnly() && slices.ContainsFunc(d.Unread, func(a Member) bool {
 		return slices.ContainsFunc(d.Unset, func(b Member) bool { return a.Parent == b.Parent && a.kind == b.kind })
 	})
+}
+
+// MayBeWriteOnly reports whether the type itself may have written the data: a MarshalJSON method may have added each
+// unread member, and each unset field may have been omitted as empty.
+func (d Difference) MayBeWriteOnly() bool {
+	return !slices.ContainsFunc(d.Unread, func(m Member) bool { return !m.lossy }) &&
+		!slices.ContainsFunc(d.Unset, func(m Member) bool { return !m.lossy && m.kind != nil })
+}
+
+// isLossy reports whether t is a struct whose MarshalJSON may write what decoding does not restore.
+func isLossy(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() || !implementsAny(t, marshaler) {
+		return false
+	}
+	return !implementsAny(t, unmarshaler) || slices.ContainsFunc(reflect.VisibleFields(t), func(f reflect.StructField) bool {
+		return !f.IsExported() || f.Tag.Get("json") == "-"
+	})
+}
+
+// HasLossy reports whether values of t may contain members that are written, but not read back.
+func HasLossy(t reflect.Type) (has bool) {
+	visitStructs(t, func(t reflect.Type, _ string) { has = has || isLossy(t) })
+	return has
 }
 
 // Diff compares data with decoded, a pointer that Unmarshal has filled from it.
@@ -123,9 +148,9 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 	if t.Kind() == reflect.Struct {
 		fields = d.fields(t)
 	}
-	had, has := foldedKeys(given), foldedKeys(again)
+	had, has, lossy := foldedKeys(given), foldedKeys(again), isLossy(t)
 	for _, key := range slices.Sorted(maps.Keys(given)) {
-		m, folded := Member{parent, key, reflect.TypeOf(given[key])}, strings.ToLower(key)
+		m, folded := Member{parent, key, reflect.TypeOf(given[key]), lossy}, strings.ToLower(key)
 		if name, ok := has[folded]; ok {
 			if _, exact := again[key]; exact {
 				name = key
@@ -144,7 +169,7 @@ func (d *differ) object(given, again map[string]any, t reflect.Type, parent stri
 	}
 	for _, key := range slices.Sorted(maps.Keys(again)) {
 		if _, ok := had[strings.ToLower(key)]; !ok && (!custom || isZero(again[key])) {
-			d.add(&d.Unset, Member{parent, key, reflect.TypeOf(again[key])})
+			d.add(&d.Unset, Member{Parent: parent, Name: key, kind: reflect.TypeOf(again[key])})
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) { // those with omitempty
@@ -196,19 +221,33 @@ func isZero(v any) bool {
 
 // Fields lists the members that the structs in a type read, as Member.String has them, in lower case and sorted.
 func Fields(t reflect.Type) []string {
+	var all []string
+	visitStructs(t, func(t reflect.Type, parent string) {
+		for name := range (fitter{}).fields(t) {
+			if name != "-" {
+				all = append(all, Member{Parent: parent, Name: name}.String())
+			}
+		}
+	})
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// visitStructs calls visit for each struct in t, with the name of the member that holds it.
+func visitStructs(t reflect.Type, visit func(t reflect.Type, member string)) {
 	type place struct {
 		t    reflect.Type
 		name string
 	}
-	var all []string
 	f, seen := fitter{}, map[place]bool{}
 	for todo := []place{{t, ""}}; len(todo) > 0; todo = todo[1:] {
 		switch p := todo[0]; {
 		case seen[p]:
 		case p.t.Kind() == reflect.Struct:
+			visit(p.t, p.name)
 			for name, field := range f.fields(p.t) {
 				if name != "-" {
-					all, todo = append(all, Member{Parent: p.name, Name: name}.String()), append(todo, place{field.Type, name})
+					todo = append(todo, place{field.Type, name})
 				}
 			}
 		default:
@@ -216,6 +255,4 @@ func Fields(t reflect.Type) []string {
 		}
 		seen[todo[0]] = true
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
 }

@@ -162,8 +162,10 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 
 func (e *Engine) newInstance(p *Program, id, in string) *machine.Instance {
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	return &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, Started: now, Updated: now, Status: machine.Running, Live: true,
+	inst := &machine.Instance{ID: id, MachineID: p.id, Tenant: e.Tenant, Started: now, Updated: now, Status: machine.Running, Live: true,
 		StartParams: map[string]any{codeIn: in, codeTime: now.UnixMilli()}}
+	e.noteInput(inst, in, p.Input)
+	return inst
 }
 
 func (e *Engine) launch(life context.Context, r *run, unanswered error) *driver.Run {

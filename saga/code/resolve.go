@@ -62,7 +62,7 @@ func (r *run) checkSupplied(row *machine.Row, result string) error {
 		return fmt.Errorf("%w: a saga in code cannot go on without the result of a step; give --result in the form %s",
 			machine.ErrDenied, form)
 	}
-	d, err := r.diff(cmp.Or(result, "{}"), r.all[row.ServiceMethod].result)
+	d, err := r.e.diff(r.inst.ID, cmp.Or(result, "{}"), r.all[row.ServiceMethod].result)
 	if lost := slices.Concat(d.Unread, d.Altered); err == nil && len(lost) > 0 {
 		err = fmt.Errorf("%q would be lost", lost)
 	}

@@ -127,7 +127,7 @@ func (r *run) checkReplay(ctx context.Context) error {
 func (r *run) play(ctx, calls context.Context) (*coroutine, error) {
 	in, _ := r.inst.StartParams[codeIn].(string)
 	if !r.first && (!r.undoing || r.h.Behind()) { // a saga that has done nothing can always be undone
-		if err := r.checkValue(history.Place{}, in, r.program.Input); err != nil {
+		if err := r.checkValue(history.Place{}, in, r.program.Input, r.inst.StartParams); err != nil {
 			return nil, err
 		}
 	}
@@ -341,7 +341,7 @@ func (r *run) record(ctx context.Context, end completion) error {
 	}
 	cmd, row := end.command, end.command.row
 	if cmd.place.Kind == history.Child && cmd.repeats && end.status == machine.Succeeded { // it may have ended earlier
-		if err := r.checkValue(cmd.place, end.value, cmd.result); err != nil {
+		if err := r.checkValue(cmd.place, end.value, cmd.result, nil); err != nil {
 			return err
 		}
 	}

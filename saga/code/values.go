@@ -18,12 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 // This file checks that the present code reads logged values as the code that wrote them did.
 //
 // An input or result was written from the type that read it, so the value alone shows a change: data that no field
 // takes, together with a field that gets no data, is a rename or a move. Either alone is a removed or an added field.
+// A MarshalJSON method may add members that were never read, so a value of such a type logs which these are.
 // A signal is written by its sender, and may never have matched. So a wait also logs which fields it reads.
 
 // Keys in the input and output of a row. Earlier releases neither write nor read them.
@@ -32,6 +34,8 @@ const (
 	keyFields = "fields"
 	// keyUnreadable marks a value that the code could not decode when it was logged.
 	keyUnreadable = "unreadable"
+	// keyWriteOnly lists the members of an input or result that its type did not read back when it was logged.
+	keyWriteOnly = "writeOnly"
 )
 
 // maxFields bounds keyFields, in bytes.
@@ -76,10 +80,10 @@ func entry[T any](params any, key string) (T, bool) {
 }
 
 // diff decodes a logged value as t. The type's JSON methods are application code.
-func (r *run) diff(text string, t reflect.Type) (d exactjson.Difference, err error) {
-	err = r.Protect(r.inst.ID, "decoding "+t.String(), func() error {
+func (e *Engine) diff(id, text string, t reflect.Type) (d exactjson.Difference, err error) {
+	err = e.Protect(id, "decoding "+t.String(), func() error {
 		v := reflect.New(t).Interface()
-		err := r.Unmarshal([]byte(text), v)
+		err := e.Unmarshal([]byte(text), v)
 		if err == nil {
 			d = exactjson.Diff([]byte(text), v)
 		}
@@ -105,13 +109,16 @@ func valueAt(at history.Place) string {
 	return "the logged result of " + at.String()
 }
 
-// checkValue checks an input or a result that an earlier run has logged.
-func (r *run) checkValue(at history.Place, text string, t reflect.Type) error {
-	d, err := r.diff(text, t)
+// checkValue checks an input or a result that an earlier run has logged. params were logged with it.
+func (r *run) checkValue(at history.Place, text string, t reflect.Type, params any) error {
+	d, err := r.e.diff(r.inst.ID, text, t)
+	writeOnly, known := entry[string](params, keyWriteOnly)
+	neverRead := func(m exactjson.Member) bool { return strings.Contains(","+writeOnly, ","+m.String()+",") }
+	d.Unread, d.Unset = slices.DeleteFunc(d.Unread, neverRead), slices.DeleteFunc(d.Unset, neverRead)
 	switch {
 	case err != nil:
 		return r.unreadable(at, t, err)
-	case moved(d):
+	case moved(d) && (known || !d.MayBeWriteOnly()):
 		return r.misread(at, t, d)
 	case len(d.Altered) > 0:
 		return r.changedAt(at, "%s changes its value when it is read as %v, at %q", valueAt(at), t, d.Altered)
@@ -128,9 +135,9 @@ func (r *run) checkLogged(cmd *command) error {
 		return nil
 	}
 	if cmd.signal == "" {
-		return r.checkValue(cmd.place, history.Value(row), cmd.result)
+		return r.checkValue(cmd.place, history.Value(row), cmd.result, row.Output)
 	}
-	d, err := r.diff(history.Value(row), cmd.result)
+	d, err := r.e.diff(r.inst.ID, history.Value(row), cmd.result)
 	if err == nil {
 		return r.checkFields(cmd, d)
 	}
@@ -146,9 +153,9 @@ func (r *run) checkLogged(cmd *command) error {
 // checkPending checks a signal that is about to be delivered. One of a wrong type is an error of Await instead.
 func (r *run) checkPending(cmd *command, signal *machine.Row) error {
 	text, _ := signal.Input.(string)
-	d, err := r.diff(text, cmd.result)
+	d, err := r.e.diff(r.inst.ID, text, cmd.result)
 	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) // perhaps of another build
-	if sameType && moved(d) {
+	if sameType && moved(d) && !d.MayBeWriteOnly() {
 		return r.misread(cmd.place, cmd.result, d)
 	}
 	// Other errors, such as those of a type that validates itself, occur within one build, too.
@@ -189,15 +196,39 @@ func (r *run) noteReading(cmd *command) {
 		return
 	}
 	out := cmd.row.Output.(map[string]any)
-	if _, err := r.diff(history.Value(cmd.row), cmd.result); err != nil {
+	if d, err := r.e.diff(r.inst.ID, history.Value(cmd.row), cmd.result); err != nil {
 		out[keyUnreadable] = true
 	} else if cmd.signal != "" {
 		out[keyFields] = fieldsOf(cmd.result)
+	} else if len(d.Unread) > 0 || exactjson.HasLossy(cmd.result) {
+		out[keyWriteOnly] = unreadMembers(d)
 	}
 	if r.Log().Takes(out) != nil {
 		delete(out, keyUnreadable)
 		delete(out, keyFields)
+		delete(out, keyWriteOnly)
 	}
+}
+
+// noteInput is noteReading for the input of a new instance.
+func (e *Engine) noteInput(i *machine.Instance, in string, t reflect.Type) {
+	if t == nil || !exactjson.HasLossy(t) {
+		return
+	}
+	if d, err := e.diff(i.ID, in, t); err == nil {
+		i.StartParams[keyWriteOnly] = unreadMembers(d)
+	}
+	if store, ok := e.Store.(sagalog.Checker); ok && store.Check(&machine.Batch{Insert: i}) != nil {
+		delete(i.StartParams, keyWriteOnly)
+	}
+}
+
+func unreadMembers(d exactjson.Difference) string {
+	var list strings.Builder
+	for _, m := range d.Unread {
+		list.WriteString(m.String() + ",")
+	}
+	return list.String()
 }
 
 // Result decodes the result of a saga that has succeeded.

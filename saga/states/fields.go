@@ -1,6 +1,7 @@
 package states
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"reflect"
@@ -43,10 +44,39 @@ func (e *Engine) recordFields(i *machine.Instance, m *statelang.Machine) {
 	bare := i.StartParams
 	i.StartParams = map[string]any{}
 	maps.Copy(i.StartParams, bare)
-	i.StartParams[machine.VarFields] = fields
+	if passesAllVariables(m) {
+		// Java and the first releases take the record for a variable, unless it is null. Then its name has to hold it.
+		text, _ := json.Marshal(fields) // strings cannot fail
+		i.StartParams[machine.VarFields+string(text)] = nil
+	} else {
+		i.StartParams[machine.VarFields] = fields
+	}
 	if store, ok := e.Store.(sagalog.Checker); ok && store.Check(&machine.Batch{Insert: i}) != nil {
 		i.StartParams = bare
 	}
+}
+
+// allVariables matches an expression that uses the map of variables itself, rather than one of its entries.
+var allVariables = regexp.MustCompile(`#(root|this)\s*($|[^\[\s])|\$\.\s*(\w+\(|[?!^$]\[)`)
+
+func passesAllVariables(m *statelang.Machine) bool {
+	for _, s := range m.States {
+		if allVariables.MatchString(fmt.Sprint(s.Input)) {
+			return true
+		}
+	}
+	return false
+}
+
+// recordedFields reads either form that recordFields writes.
+func recordedFields(params map[string]any) map[string]any {
+	fields, _ := params[machine.VarFields].(map[string]any)
+	for name := range params {
+		if text, ok := strings.CutPrefix(name, machine.VarFields); ok && fields == nil {
+			_ = json.Unmarshal([]byte(text), &fields) // another variable with this prefix is no record
+		}
+	}
+	return fields
 }
 
 func (e *Engine) collectFields(m *statelang.Machine, fields map[string]any, seen map[string]bool) {
@@ -75,7 +105,7 @@ type build struct {
 // earlierBuild examines the log of an execution. outer is the build of the enclosing one, or nil.
 func (e *Engine) earlierBuild(x *machine.Execution, outer *build) *build {
 	b := &build{lost: map[string]bool{}, gained: map[string]bool{}}
-	b.fields, _ = x.Instance.StartParams[machine.VarFields].(map[string]any)
+	b.fields = recordedFields(x.Instance.StartParams)
 	if outer != nil {
 		b = &build{outer.fields, maps.Clone(outer.lost), maps.Clone(outer.gained)}
 	}
