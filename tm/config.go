@@ -23,6 +23,9 @@ type Config struct {
 	// RollbackOnFailedCall rolls a transaction back if a unary call that was still running at its commit fails. By default
 	// that is only logged, since the call may be a read, or one of several attempts.
 	RollbackOnFailedCall bool
+	// IgnoreRunningCalls commits without waiting for unary calls, such as long polls. The function must then wait for
+	// each call that writes. The commit still waits for the writes and tries of this process.
+	IgnoreRunningCalls bool
 	// NestedIgnoresRules makes every error of a Nested part roll the enclosing transaction back, whatever the part's
 	// RollbackFor and NoRollbackFor say.
 	NestedIgnoresRules bool

@@ -186,3 +186,18 @@ func TestRollbackOnFailedCall(t *testing.T) {
 		}), errBusiness)
 	})
 }
+
+func TestIgnoreRunningCalls(t *testing.T) {
+	for ignores, want := range map[bool]error{false: tm.ErrTimedOut, true: nil} {
+		synctest.Test(t, func(t *testing.T) {
+			m, start := tm.NewManager(newRecorder(), tm.Config{IgnoreRunningCalls: ignores}), time.Now()
+			require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+				inflight.StartCall(xid.FromContext(ctx), "POST /poll")
+				write, err := inflight.StartWrite(xid.FromContext(ctx), "a credit")
+				time.AfterFunc(time.Second, func() { write.Done(nil) })
+				return err
+			}), want)
+			require.Greater(t, time.Since(start), time.Second, "writes are awaited in any case")
+		})
+	}
+}

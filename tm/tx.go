@@ -214,6 +214,9 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 		return err
 	}
 	t.xid, t.work, t.ended = x, inflight.Open(x), make(chan struct{})
+	if m.cfg.IgnoreRunningCalls {
+		t.work.IgnoreCalls()
+	}
 	t.running.Store(true)
 	m.open.add(t)
 	if err := m.refusal(ctx); err != nil { // Shutdown began meanwhile, and may not have seen the transaction

@@ -22,6 +22,7 @@ type Group struct {
 	mu       sync.Mutex
 	ops      map[*Op]struct{}
 	sealed   bool
+	noCalls  bool
 	waiting  bool          // Seal has begun
 	changed  chan struct{} // closed to wake Seal
 	failures Failures
@@ -52,6 +53,13 @@ func Open(xid string) *Group {
 // Close stops finding the group by its XID.
 func (g *Group) Close() { groups.CompareAndDelete(g.xid, g) }
 
+// IgnoreCalls makes the group track only writes from now on.
+func (g *Group) IgnoreCalls() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.noCalls = true
+}
+
 func find(xid string) *Group {
 	v, _ := groups.Load(xid)
 	g, _ := v.(*Group)
@@ -76,6 +84,9 @@ func (g *Group) start(what string, write bool) (*Op, error) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.noCalls && !write {
+		return nil, nil
+	}
 	if g.sealed {
 		return nil, ErrSealed
 	}

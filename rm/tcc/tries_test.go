@@ -86,3 +86,22 @@ func TestTheContextOfATryLastsUntilPhaseTwo(t *testing.T) {
 		require.Error(t, contexts[3].Err())
 	})
 }
+
+func TestWithATryTimeoutTheContextEndsWithTheTry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		slot, start := make(chan struct{}, 1), time.Now()
+		h, err := tcc.Register(t.Context(), &registry{}, tcc.Action[int]{
+			Name: "reserve", Confirm: noStep, Cancel: noStep, TryTimeout: time.Hour,
+			Try: func(ctx context.Context, _ int) error {
+				slot <- struct{}{}
+				context.AfterFunc(ctx, func() { <-slot })
+				return nil
+			},
+		})
+		require.NoError(t, err)
+		for range 2 {
+			require.NoError(t, h.Try(xid.NewContext(t.Context(), theXID), 1))
+		}
+		require.Zero(t, time.Since(start))
+	})
+}
