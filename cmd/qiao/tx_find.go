@@ -41,6 +41,14 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 		}
 		return details, err
 	case len(found) == 1:
+		// A begin whose answer was lost is repeated, and leaves an empty transaction until its time-out.
+		if open := &found[0]; open.Branches == 0 {
+			page, _ := searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
+			if len(page.Items) > 0 && lastBegun(page.Items).Began.After(open.Began) {
+				fmt.Fprintf(os.Stderr, "An earlier transaction with this key is open, and has no branches: %s\n\n", display.Escape(open.XID))
+				return c.Transaction(ctx, lastBegun(page.Items).XID)
+			}
+		}
 		return c.Transaction(ctx, found[0].XID)
 	}
 	var candidates []string
@@ -98,7 +106,12 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 		printHistory(os.Stderr, &page)
 		fmt.Fprintln(os.Stderr)
 	}
-	return c.Transaction(ctx, page.Items[0].XID)
+	return c.Transaction(ctx, lastBegun(page.Items).XID)
+}
+
+// lastBegun returns the latest attempt. An abandoned one may end after it, at its time-out.
+func lastBegun(attempts []operator.Finished) operator.Finished {
+	return slices.MaxFunc(attempts, func(a, b operator.Finished) int { return a.Began.Compare(b.Began) })
 }
 
 // listTransactions prints the open transactions that f selects, and the finished ones if f may mean those.

@@ -75,6 +75,23 @@ func TestATransactionIsFoundByItsKey(t *testing.T) {
 	}
 }
 
+func TestAnAbandonedBeginDoesNotHideTheOrder(t *testing.T) {
+	t.Parallel()
+	h, c := serverWithClient(t)
+	opts := tm.Options{BusinessKey: "order-4711", Timeout: time.Hour}
+	abandoned, err := c.TM().Begin(t.Context(), opts)
+	require.NoError(t, err)
+	begun := time.Now()
+	require.Eventually(t, func() bool { return time.Since(begun) > 2*time.Millisecond }, time.Minute, time.Millisecond)
+	require.NoError(t, c.TM().Run(t.Context(), opts, func(context.Context) error { return nil }))
+	eventuallyPrints(t, "Committed", "tx", "show", "order-4711", "--server", h.server.address)
+	require.NoError(t, abandoned.Rollback(t.Context()))
+	eventuallyPrints(t, "Rollbacked", "tx", "list", "--key", "order-4711", "--server", h.server.address)
+	found, err := findTransaction(t.Context(), &operator.Client{Server: h.server.address}, "order-4711")
+	require.NoError(t, err)
+	require.Equal(t, "Committed", found.Status)
+}
+
 func TestTheAuditIsFoundByAKey(t *testing.T) {
 	t.Parallel()
 	h, c := serverWithClient(t)
