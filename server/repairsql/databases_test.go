@@ -253,6 +253,60 @@ func TestAmountsAddUpWheneverOthersWrite(t *testing.T) {
 	})
 }
 
+func TestAnAmountThatWasNull(t *testing.T) {
+	onEachDatabase(t, func(s *shop) {
+		s.exec("UPDATE stock SET n = NULL")
+		x := s.dirty("UPDATE stock SET n = COALESCE(n, 0) + 50", "UPDATE stock SET n = 10 WHERE id = 1", "UPDATE stock SET note = 'b'")
+		r, err := s.api.RepairSQL(s.Context(), operator.Filter{}, operator.RepairOptions{})
+		require.NoError(s, err)
+		assert.Equal(s, []string{"stock.n"}, r.Undecided)
+		s.repair(x)
+		require.Equal(s, "1 50 a, 2 50 a", s.stock())
+	})
+}
+
+func TestAnAmountThatCannotBeAddedYieldsNoSQL(t *testing.T) {
+	onEachDatabase(t, func(s *shop) {
+		s.exec("CREATE TABLE purse (id INT PRIMARY KEY, n VARCHAR(9))", "INSERT INTO purse VALUES (1, '100'), (2, '$100')")
+		stuck := []string{
+			s.dirty("UPDATE purse SET n = '120' WHERE id = 1", "UPDATE purse SET n = '70' WHERE id = 1"),
+			s.dirty("UPDATE purse SET n = '$120' WHERE id = 2", "UPDATE purse SET n = '$70' WHERE id = 2"),
+			s.dirty("UPDATE stock SET n = 50", "UPDATE stock SET n = NULL"),
+		}
+		r := s.script()
+		require.Empty(s, r.SQL)
+		require.ElementsMatch(s, stuck, r.Manual)
+	})
+}
+
+func TestLaterWritesDoNotKeepAnAmountOut(t *testing.T) {
+	onEachDatabase(t, func(s *shop) {
+		s.exec("ALTER TABLE stock ADD updated_at TIMESTAMP NULL", "DELETE FROM stock WHERE id = 2")
+		for _, c := range []struct {
+			beforeRetry      bool
+			also, want, left string
+		}{
+			{false, "", "149 b", ""}, {true, "", "149 b", ""},
+			{false, ", note = 'c'", "149 c", "stock id=1: amounts are applied, but not note"},
+		} {
+			s.exec("UPDATE stock SET n = 100, note = 'a', updated_at = '2020-01-01'")
+			x := s.dirty("UPDATE stock SET n = n + 50, note = 'b', updated_at = '2022-01-01'", "UPDATE stock SET n = n - 1, updated_at = '2021-01-01'")
+			sale, r := "UPDATE stock SET n = n - 1, updated_at = '2023-01-01'"+c.also, s.script()
+			if s.run(r); c.beforeRetry {
+				s.exec(sale)
+				require.Equal(s, "RollbackFailed", s.retry(x).Status)
+				s.repair(x)
+			} else {
+				require.Equal(s, "Rollbacked", s.retry(x).Status)
+				s.exec(sale)
+			}
+			s.run(r)
+			require.Equal(s, c.want, s.rows("SELECT n, note FROM stock WHERE updated_at = '2023-01-01'"))
+			require.Equal(s, c.left, s.rows("SELECT changed_row FROM qiao_repair"))
+		}
+	})
+}
+
 func TestAValueThatChangedAgainStays(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
 		x := s.dirty("UPDATE stock SET note = 'b' WHERE id = 1", take)

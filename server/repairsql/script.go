@@ -88,26 +88,32 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 		return false
 	}
 	setAside := q.setAside(row)
-	reapply := q.reapply(row, func(column string) bool { return s.isAmount(row.Table, column) })
+	reapply := q.reapply(row, func(column string, required bool) bool { return s.isAmount(row.Table, column, required) })
 	if q.failed {
 		return false
 	}
-	id, xid := d.text(fmt.Sprintf("%.40s-%d", r.ID, n)), d.text(r.XID)
+	name := fmt.Sprintf("%.40s-%d", r.ID, n)
+	id, xid := d.text(name), d.text(r.XID)
 	undo := "SELECT 1 FROM undo_log WHERE xid = " + xid + " AND log_status = 0"
 	note := "SELECT 1 FROM qiao_repair WHERE id = " + id
 	var statements []string
 	if !r.Past {
 		setAside += fmt.Sprintf("\n  AND EXISTS (%s AND branch_id = %d) AND NOT EXISTS (%s)", undo, r.Branch, note)
 		// The update of a row that the rollback deletes cannot be applied again. Its note stays, for the operator to see.
-		if reapply != "" || row.Created && row.Change == rowdiff.Updated {
+		if len(reapply) > 0 || row.Created && row.Change == rowdiff.Updated {
 			setAside = fmt.Sprintf(d.ifChanged, setAside,
 				fmt.Sprintf("INSERT INTO qiao_repair SELECT %s, %s, %s%s WHERE", id, xid, d.text(label(row)), d.dual))
 		}
 		statements = append(statements, setAside)
 	}
-	if reapply != "" {
-		reapply += fmt.Sprintf("\n  AND NOT EXISTS (%s) AND EXISTS (%s%s)", undo, note, d.forUpdate)
-		statements = append(statements, fmt.Sprintf(d.ifChanged, reapply, "DELETE FROM qiao_repair WHERE id = "+id+" AND"))
+	for _, attempt := range reapply {
+		then := "DELETE FROM qiao_repair"
+		if len(attempt.omits) > 0 { // under another id, the note makes no script add the amounts again
+			then = fmt.Sprintf("UPDATE qiao_repair SET id = %s, changed_row = %s", d.text(name+"-values"),
+				d.text(label(row)+": amounts are applied, but not "+ascii(strings.Join(attempt.omits, ", "))))
+		}
+		guarded := attempt.sql + fmt.Sprintf("\n  AND NOT EXISTS (%s) AND EXISTS (%s%s)", undo, note, d.forUpdate)
+		statements = append(statements, fmt.Sprintf(d.ifChanged, guarded, then+" WHERE id = "+id+" AND"))
 	}
 	if len(statements) > 0 {
 		fmt.Fprintf(&s.body, "\n%s;\n%s;\nCOMMIT;\n", d.begin, strings.Join(statements, ";\n"))
@@ -115,27 +121,32 @@ func (s *script) addRow(d *dialect, r *Report, n int) bool {
 	return true
 }
 
-// isAmount reports whether a numeric column holds an amount. Nothing in a database tells a balance from a status code,
-// so the operator has to say.
-func (s *script) isAmount(table, column string) bool {
+// isAmount reports whether a column holds an amount. Nothing in a database tells a balance from a status code,
+// so the operator has to say, if an answer is required.
+func (s *script) isAmount(table, column string, required bool) bool {
 	qualified := table + "." + column
 	for _, name := range []string{qualified, column} {
 		if amount := slices.Contains(s.options.Amounts, name); amount != slices.Contains(s.options.Values, name) {
 			return amount
 		}
 	}
-	if !slices.Contains(s.Undecided, qualified) {
+	if required && !slices.Contains(s.Undecided, qualified) {
 		s.Undecided = append(s.Undecided, qualified)
 	}
 	return false
 }
 
-// label names a row in ASCII, which qiao_repair can hold in any character set.
+// label names a row in qiao_repair.
 func label(row *rowdiff.ChangedRow) string {
 	text := row.Table
 	for _, k := range row.Key {
 		text += " " + k.Name + "=" + k.Value.Text
 	}
+	return ascii(text)
+}
+
+// ascii escapes a text, so that qiao_repair can hold it in any character set.
+func ascii(text string) string {
 	quoted := fmt.Sprintf("%+.200q", text)
 	return quoted[1 : len(quoted)-1]
 }

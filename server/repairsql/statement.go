@@ -3,6 +3,7 @@ package repairsql
 import (
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/rowdiff"
@@ -35,26 +36,69 @@ func (q *quoter) setAside(row *rowdiff.ChangedRow) string {
 	return ""
 }
 
-// reapply returns the statement that repeats the other writer's change after the rollback, or "" if there is none.
-func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string) bool) string {
+// reapplication is a statement that repeats the other writer's change after the rollback.
+type reapplication struct {
+	sql string
+	// omits are the columns that it leaves to the operator.
+	omits []string
+}
+
+// reapply returns statements of which the first that finds its row counts. Each asks less of the row than the one
+// before, so that later writes do not keep an amount out of the books.
+func (q *quoter) reapply(row *rowdiff.ChangedRow, isAmount func(column string, required bool) bool) (all []reapplication) {
 	if row.Created {
-		return ""
+		return nil
 	}
-	var changes []change
+	var amounts, values, times []change
+	var valueNames []string
 	for _, c := range row.Columns {
-		if isNumber(c.Before) && isNumber(c.After) && isNumber(c.Found) && isAmount(c.Name) {
-			changes = append(changes, change{column: c.Name, add: difference(c.Found.Text, c.After.Text)})
-		} else if c.Before != c.Found {
-			changes = append(changes, change{column: c.Name, from: c.Before, to: c.Found})
+		value := change{column: c.Name, from: c.Before, to: c.Found}
+		amount := row.Change == rowdiff.Updated && c.Found.Type != rowdiff.Null && isAmount(c.Name, mayBeAmount(c))
+		switch add, ok := addition(c); {
+		case amount && ok:
+			amounts = append(amounts, change{column: c.Name, from: c.Before, add: add})
+		case amount && c.Before != c.After: // the value that was found includes the branch's change
+			q.failed = true
+		case c.Before == c.Found:
+		case row.Change == rowdiff.Updated && rowdiff.IsUpdateTime(c.Name):
+			times = append(times, value)
+		default:
+			values, valueNames = append(values, value), append(valueNames, c.Name)
 		}
 	}
-	switch {
-	case row.Change == rowdiff.Deleted:
-		return q.delete(row, changes)
-	case len(changes) == 0:
-		return ""
+	if row.Change == rowdiff.Deleted {
+		return []reapplication{{sql: q.delete(row, values)}}
 	}
-	return q.update(row, changes)
+	if len(times) > 0 {
+		all = append(all, reapplication{sql: q.update(row, slices.Concat(amounts, values, times))})
+	}
+	if len(values) > 0 {
+		all = append(all, reapplication{sql: q.update(row, slices.Concat(amounts, values))})
+	}
+	if len(amounts) > 0 {
+		all = append(all, reapplication{q.update(row, amounts), valueNames})
+	}
+	return all
+}
+
+// mayBeAmount reports whether the repair depends on what the column means. Text may hold a number too.
+func mayBeAmount(c rowdiff.ChangedColumn) bool {
+	numeric := func(v rowdiff.ColumnValue) bool { return v.Type != rowdiff.Bytes && numberPattern.MatchString(v.Text) }
+	return numeric(c.After) && numeric(c.Found) && (isNumber(c.Before) || c.Before != c.After)
+}
+
+// addition returns what the other writer has added to a column, if SQL can add that again. An amount that began as
+// NULL counts from zero.
+func addition(c rowdiff.ChangedColumn) (amount string, ok bool) {
+	fromNull := c.Before.Type == rowdiff.Null
+	switch {
+	case !isNumber(c.Found):
+	case fromNull && c.After.Type == rowdiff.Null:
+		return difference(c.Found.Text, "0"), true
+	case isNumber(c.After) && (fromNull || isNumber(c.Before)):
+		return difference(c.Found.Text, c.After.Text), true
+	}
+	return "", false
 }
 
 // difference subtracts exactly. Both numbers match numberPattern.
@@ -79,10 +123,10 @@ func (q *quoter) where(row *rowdiff.ChangedRow, changes []change) string {
 		conditions = append(conditions, q.name(k.Name)+" = "+q.literal(k.Value))
 	}
 	for _, c := range changes {
-		if c.add != "" {
-			conditions = append(conditions, q.name(c.column)+" IS NOT NULL")
-		} else {
+		if c.add == "" {
 			conditions = append(conditions, q.holds(c.column, c.from))
+		} else if c.from.Type != rowdiff.Null {
+			conditions = append(conditions, q.name(c.column)+" IS NOT NULL")
 		}
 	}
 	return " WHERE " + strings.Join(conditions, " AND ")
@@ -91,10 +135,13 @@ func (q *quoter) where(row *rowdiff.ChangedRow, changes []change) string {
 func (q *quoter) update(row *rowdiff.ChangedRow, changes []change) string {
 	var set []string
 	for _, c := range changes {
-		if name := q.name(c.column); c.add != "" {
-			set = append(set, name+" = "+name+" + "+c.add)
-		} else {
+		switch name := q.name(c.column); {
+		case c.add == "":
 			set = append(set, name+" = "+q.literal(c.to))
+		case c.from.Type == rowdiff.Null:
+			set = append(set, name+" = COALESCE("+name+", 0) + "+c.add)
+		default:
+			set = append(set, name+" = "+name+" + "+c.add)
 		}
 	}
 	return "UPDATE " + q.table(row) + " SET " + strings.Join(set, ", ") + q.where(row, changes)

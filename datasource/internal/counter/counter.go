@@ -3,13 +3,13 @@
 package counter
 
 import (
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/rowdiff"
 )
 
 // Fallback returns why a statement on a table with counters needs an exclusive lock, or "" if it is a debit. given
@@ -51,13 +51,9 @@ func isCounter(t *schema.Table, column string) bool {
 	return slices.ContainsFunc(t.Counters, func(name string) bool { return strings.EqualFold(name, column) })
 }
 
-// updatedAt matches the usual names for the time of a row's last change. The type would not do: an expiry is a time
-// that must be undone, and GORM's updated_at may be an integer.
-var updatedAt = regexp.MustCompile(`(?i)^((last_?)?(updated?|modif(y|ied))_?(at|on|time|date)|(last|gmt|date)_?(updated?|modif(y|ied))|mtime)$`)
-
 // isTimestamp reports whether a column only says when the row was last changed.
 func isTimestamp(t *schema.Table, column string) bool {
 	c, found := t.Column(column)
-	return found && !isCounter(t, column) && !t.IsUnique(column) && (c.OnUpdate || c.Stamped || updatedAt.MatchString(column) ||
-		strings.Contains(c.DatabaseType, "time") && updatedAt.MatchString(column+"_at"))
+	return found && !isCounter(t, column) && !t.IsUnique(column) && (c.OnUpdate || c.Stamped || rowdiff.IsUpdateTime(column) ||
+		strings.Contains(c.DatabaseType, "time") && rowdiff.IsUpdateTime(column+"_at"))
 }

@@ -1,0 +1,9 @@
+package rowdiff
+
+import "regexp"
+
+var updatedAt = regexp.MustCompile(`(?i)^((last_?)?(updated?|modif(y|ied))_?(at|on|time|date)|(last|gmt|date)_?(updated?|modif(y|ied))|mtime)$`)
+
+// IsUpdateTime reports whether a column has a usual name for the time of a row's last change. The type would not do: an
+// expiry is a time that must be undone, and GORM's updated_at may be an integer.
+func IsUpdateTime(column string) bool { return updatedAt.MatchString(column) }
