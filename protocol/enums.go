@@ -84,6 +84,7 @@ const (
 	BranchPhaseTwoRollbackFailedXAERNOTARetryable BranchStatus = 12
 	BranchPhaseOneRDONLY                          BranchStatus = 13
 	BranchStopRetry                               BranchStatus = 14
+	BranchPhaseOnePrepareFailed                   BranchStatus = 15
 )
 
 var branchStatusNames = map[BranchStatus]string{
@@ -102,6 +103,7 @@ var branchStatusNames = map[BranchStatus]string{
 	BranchPhaseTwoRollbackFailedXAERNOTARetryable: "PhaseTwoRollbackFailedXAERNOTARetryable",
 	BranchPhaseOneRDONLY:                          "PhaseOneRDONLY",
 	BranchStopRetry:                               "StopRetry",
+	BranchPhaseOnePrepareFailed:                   "PhaseOnePrepareFailed",
 }
 
 // String is the name that Seata gives the value, or its number.

@@ -23,7 +23,9 @@ type Codec struct {
 // another of its kind.
 func (c Codec) Survives(t *testing.T, messages []protocol.Message) {
 	t.Helper()
-	for _, m := range messages {
+	// No Java client that the tests can run has this status.
+	newest := &protocol.BranchReport{XID: "x", BranchID: 1, Status: protocol.BranchPhaseOnePrepareFailed}
+	for _, m := range append([]protocol.Message{newest}, messages...) {
 		for _, names := range []codec.Names{codec.Apache, codec.IO} {
 			body, err := c.Append([]byte("before"), m, names)
 			require.NoError(t, err, "%T", m)

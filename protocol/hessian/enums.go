@@ -21,7 +21,7 @@ func enumOf(value any) (enum, bool) {
 		return enumFor(v, "model.GlobalStatus", int(protocol.StatusStopRollbackOrRollbackRetry),
 			func(n int) string { return protocol.GlobalStatus(n).String() }), true
 	case *protocol.BranchStatus:
-		return enumFor(v, "model.BranchStatus", int(protocol.BranchStopRetry), branchStatusName), true
+		return enumFor(v, "model.BranchStatus", int(protocol.BranchPhaseOnePrepareFailed), branchStatusName), true
 	case *protocol.BranchType:
 		return enumFor(v, "model.BranchType", int(protocol.TypeSagaAnnotation),
 			func(n int) string { return protocol.BranchType(n).String() }), true

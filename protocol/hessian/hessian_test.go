@@ -112,7 +112,7 @@ func TestEveryMessageSurvivesTheRoundTrip(t *testing.T) {
 	for status := protocol.StatusUnKnown; status <= protocol.StatusStopRollbackOrRollbackRetry; status++ {
 		all = append(all, &protocol.GlobalStatusResult{Status: status})
 	}
-	for status := protocol.BranchUnknown; status <= protocol.BranchStopRetry; status++ {
+	for status := protocol.BranchUnknown; status <= protocol.BranchPhaseOnePrepareFailed; status++ {
 		all = append(all, &protocol.BranchReport{Status: status})
 	}
 	whole.Survives(t, all)

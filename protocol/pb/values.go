@@ -73,7 +73,7 @@ func (c *coder) globalStatus(number protowire.Number, v *protocol.GlobalStatus) 
 // branchStatus codes a status by its number, as Java does, which reads those
 // that its enumeration lacks.
 func (c *coder) branchStatus(number protowire.Number, v *protocol.BranchStatus) {
-	integer(c, number, v, 0, int64(protocol.BranchStopRetry))
+	integer(c, number, v, 0, int64(protocol.BranchPhaseOnePrepareFailed))
 }
 
 // branchType codes a mode by its number. Java's enumeration ends with SAGA: XA in

@@ -120,6 +120,7 @@ var centreSettings = map[string]string{
 	"retry-max":                AtOnce,
 	"retention":                AtOnce,
 	"xa-not-found-grace":       AtOnce,
+	"xa-failure-rolls-back":    AtOnce,
 	"parallel-branches":        AtOnce,
 	"answer-timeout":           AtNextStart,
 	"batch-responses":          AtNextStart,

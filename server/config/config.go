@@ -127,6 +127,8 @@ type Config struct {
 	// XANotFoundGrace is how long after its time-out an XA branch unknown to
 	// the database may still appear.
 	XANotFoundGrace time.Duration
+	// XAFailureRollsBack turns a commit into a rollback if a client of Seata has reported an XA branch as failed.
+	XAFailureRollsBack bool
 
 	// UndoSaveDays is how old, in days, an undo log must be for the periodic
 	// clean-up on the clients' databases; UndoDeletePeriod is the period.

@@ -103,6 +103,7 @@ func Settings(c *Config) []Setting {
 		{"retry-max", "longest delay between rounds of phase two", period(&c.RetryMax), nil},
 		{"retention", "how long the outcome of a finished transaction is kept, for clients and people who ask; 0 is 6 hours in the embedded log, and 3 minutes in a database or Redis", period(&c.Retention), nil},
 		{"xa-not-found-grace", "how long after a transaction's time-out the server still waits for an XA branch that the database does not know", period(&c.XANotFoundGrace), seata("server.xaerNotaRetryTimeout")},
+		{"xa-failure-rolls-back", "roll a transaction back instead of committing it if a Seata client has reported an XA branch as failed; before Seata 2.7, a failed PREPARE and a deliberate local rollback are reported alike", yesNo(&c.XAFailureRollsBack), nil},
 		{"parallel-branches", "send the phase-two requests to the branches of different resources of a transaction in parallel, not one after the other", yesNo(&c.ParallelBranches), seata("server.enableParallelHandleBranch")},
 		{"undo.save-days", "age in days from which resource managers are told to delete undo records; those of open transactions stay", number(&c.UndoSaveDays), seata("server.undo.logSaveDays")},
 		{"undo.delete-period", "how often resource managers are told to delete old undo records", period(&c.UndoDeletePeriod), seata("server.undo.logDeletePeriod")},

@@ -321,6 +321,10 @@ func (l *lane) release() {
 				if late {
 					l.c.late.add(l.run.state)
 				}
+			case txn.CommittedWithout:
+				l.c.cfg.Logger.Warn("a transaction commits without a failed XA branch; unless the service rolled it back on purpose, its work is lost: "+
+					"look for a failed PREPARE in the database's log, and set xa-failure-rolls-back",
+					"xid", l.xid, "branch", e.BranchID, "resource", protocol.HideCredentials(e.ResourceID), "client", e.ClientID)
 			case txn.Ended:
 				l.ended(e)
 			case txn.Stopped:

@@ -38,6 +38,7 @@ func machineOf(cfg *config.Config) txn.Machine {
 		RetentionMillis: cfg.Kept().Milliseconds(),
 
 		NotFoundGraceMillis: cfg.XANotFoundGrace.Milliseconds(),
+		RollbackOnXAFailure: cfg.XAFailureRollsBack,
 		Parallel:            cfg.ParallelBranches,
 		MaxBranches:         cfg.MaxBranches,
 	}.WithDefaults()

@@ -51,6 +51,9 @@ var (
 	changeBranch = action{name: "change the branch's status and data", run: func(st *step) {
 		e := st.event.(Report)
 		change := storage.BranchChange{ID: e.BranchID, Status: e.Status}
+		if st.unprepared() != nil {
+			change.Status = protocol.BranchPhaseOneFailed
+		}
 		if e.ApplicationData != "" {
 			change.ApplicationData = &e.ApplicationData
 		} else if b := st.s.Branch(e.BranchID); hidesFailure(b, e.Status) {

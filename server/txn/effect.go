@@ -63,6 +63,14 @@ type Stopped struct{ Status protocol.GlobalStatus }
 // Resumed tells observers that a transaction which waited for an operator goes on.
 type Resumed struct{}
 
+// CommittedWithout tells observers that a commit leaves out an XA branch whose PREPARE may have failed unnoticed.
+type CommittedWithout struct {
+	BranchID             int64
+	ResourceID, ClientID string
+}
+
+func (CommittedWithout) effect() {}
+
 func (Reply) effect()   {}
 func (Wait) effect()    {}
 func (Settled) effect() {}

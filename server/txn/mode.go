@@ -69,18 +69,20 @@ func MayBeLost(s *storage.State) bool {
 // nothingToDo reports whether a branch needs no phase-two request: its local part failed, or it only read.
 func nothingToDo(b *storage.Branch) bool {
 	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) ||
-		b.Status == protocol.BranchPhaseOneRDONLY && b.Type == protocol.TypeXA
+		b.Type == protocol.TypeXA && (b.Status == protocol.BranchPhaseOneRDONLY || b.Status == protocol.BranchPhaseOnePrepareFailed)
 }
 
 // mayHaveCommitted reports whether a branch may have committed locally although its client says that it failed. Clients
 // of Java and seata-go say so of every COMMIT without a good answer, such as one whose connection broke. The branch's
-// undo record tells what is true, so the phase-two request is sent. Our own clients look before they say so; their
-// registrations have a key.
+// undo record tells what is true, so the phase-two request is sent. Our own clients look before they say so.
 //
 // A failed XA branch gets no phase-two request, although its PREPARE may have succeeded in the same way. seata-go
 // reports every local rollback as a failure, and does not answer a request for a branch that its database does not
 // have.
-func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && b.RequestKey == "" }
+func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && !byGoSDK(b) }
+
+// byGoSDK reports whether Qiao's SDK has registered the branch: only its registrations have a key.
+func byGoSDK(b *storage.Branch) bool { return b.RequestKey != "" }
 
 // nothingToCommit reports whether a branch needs no phase-two request when its transaction commits.
 func nothingToCommit(b *storage.Branch) bool {

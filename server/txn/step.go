@@ -30,6 +30,8 @@ type Machine struct {
 	// once; those of one resource stay in their order
 	// (server.enableParallelHandleBranch).
 	Parallel bool
+	// RollbackOnXAFailure turns a commit into a rollback if a client of Seata has reported an XA branch as failed.
+	RollbackOnXAFailure bool
 	// MaxBranches bounds the branches of a transaction (10 000): each step reads all of them.
 	MaxBranches int
 }

@@ -36,8 +36,8 @@ type transcript struct {
 }
 
 // run carries out one command. "new" forgets the transaction; "parallel" has
-// branches of different resources ordered at once; "status" writes a status that
-// this machine does not; all others are events.
+// branches of different resources ordered at once; "xa-failure-rolls-back" turns that setting on;
+// "status" writes a status of the transaction or a branch that this machine does not; all others are events.
 func (x *transcript) run() string {
 	x.out.Reset()
 	if x.d.Cmd == "new" {
@@ -48,11 +48,19 @@ func (x *transcript) run() string {
 		x.machine.Parallel = true
 		return ""
 	}
+	if x.d.Cmd == "xa-failure-rolls-back" {
+		x.machine.RollbackOnXAFailure = true
+		return ""
+	}
 	if x.state.XID == "" {
 		x.state.XID = testXID
 	}
 	if x.d.Cmd == "status" {
-		x.state.Global.Status = x.globalStatus("is")
+		if b := x.state.Branch(int64(x.number("branch", 0))); b != nil {
+			b.Status = x.branchStatus(x.text("is", ""))
+		} else {
+			x.state.Global.Status = x.globalStatus("is")
+		}
 		x.printState()
 		return x.out.String()
 	}
@@ -244,6 +252,8 @@ func (x *transcript) printEffect(e Effect) {
 		x.printf("decided %s\n", e.Status)
 	case Stopped:
 		x.printf("stopped %s\n", e.Status)
+	case CommittedWithout:
+		x.printf("warn of branch %d\n", e.BranchID)
 	case Resumed:
 		x.printf("resumed\n")
 	case Ended:

@@ -162,7 +162,7 @@ func (d *decoder) branch(r *record) {
 		d.fail(fmt.Sprintf("Seata has no branch type %d", b.kind))
 	}
 	b.status = protocol.BranchStatus(d.byte())
-	if b.status < 0 || b.status > protocol.BranchStopRetry {
+	if b.status < 0 || b.status > protocol.BranchPhaseOnePrepareFailed {
 		d.fail(fmt.Sprintf("Seata has no status %d of a branch", b.status))
 	}
 	if len(d.data) > 0 {

@@ -333,6 +333,7 @@ export const en = {
   "branch.PhaseTwoRollbackFailedRetryable": "Rollback not done yet",
   "branch.PhaseTwoRollbackFailedUnretryable": "Rollback failed",
   "branch.PhaseOneRDONLY": "Only read",
+  "branch.PhaseOnePrepareFailed": "Prepare failed",
   "branch.StopRetry": "Retries stopped",
   "branch.PhaseTwoCommitFailedXAERNOTARetryable": "XA branch not found, commit retrying",
   "branch.PhaseTwoRollbackFailedXAERNOTARetryable": "XA branch not found, rollback retrying",

@@ -334,6 +334,7 @@ export const zh = {
   "branch.PhaseTwoRollbackFailedRetryable": "回滚未完成，将重试",
   "branch.PhaseTwoRollbackFailedUnretryable": "回滚失败",
   "branch.PhaseOneRDONLY": "只读",
+  "branch.PhaseOnePrepareFailed": "Prepare 失败",
   "branch.StopRetry": "已停止重试",
   "branch.PhaseTwoCommitFailedXAERNOTARetryable": "未找到 XA 分支，提交重试中",
   "branch.PhaseTwoRollbackFailedXAERNOTARetryable": "未找到 XA 分支，回滚重试中",
