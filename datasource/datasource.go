@@ -185,7 +185,7 @@ type Config struct {
 
 	// JavaZone is the time zone of Java services on the same database: dates of
 	// undo records, and the lock keys of TIMESTAMPTZ columns, are in it. Default
-	// UTC.
+	// UTC. Unless it is set, Java services leave the rollback of rows with dates to Go services.
 	JavaZone *time.Location
 	// JavaPackage is the package of Java's classes in the undo records that are
 	// written: org.apache.seata, the default, or io.seata where Java services

@@ -19,6 +19,8 @@ type Context struct {
 	// Java: a Java resource manager wrote the record, so that its images hold
 	// what MySQL Connector/J reads.
 	Java bool
+	// GoOnly keeps Java from undoing the record. It is only written.
+	GoOnly bool
 }
 
 // writtenByUs marks our records; Java passes over pairs that it does not know.
@@ -27,6 +29,11 @@ const writtenByUs = "by=qiao"
 // extendedSerializer is Jackson's form with entries that have an Extension. It is no longer than "jackson", so the
 // context has space for as many parts.
 const extendedSerializer = "qiao-v2"
+
+// goOnlySerializer is Jackson's form for Go alone. A new name would also lock out earlier releases of this SDK, so the
+// key is repeated without a value. Java drops such a pair, has no parser named "qiao", and answers "retry". In every
+// release, ParseContext lets the second pair reset the name.
+const goOnlySerializer = "qiao&serializer"
 
 // MaxContext is the width of the column context, in characters.
 const MaxContext = 128
@@ -40,6 +47,8 @@ func (c Context) String() string {
 	serializer := "jackson"
 	if c.Serializer == extendedSerializer {
 		serializer = extendedSerializer
+	} else if c.GoOnly {
+		serializer = goOnlySerializer
 	}
 	text := "serializer=" + serializer + "&compressorType=" + compressor + "&" + writtenByUs
 	if len(c.Parts) == 0 {

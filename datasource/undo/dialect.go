@@ -11,13 +11,17 @@ type dialect struct {
 	insert, update func(*rowSet) Statement
 	// before and after encode a field of those images. They are nil where Java's driver loses nothing of a value.
 	before, after fieldEncoder
+	// java lists the types that Java's resource manager handles exactly.
+	java map[string]javaType
+	// generatesForZero means that by default an inserted 0 asks for the next auto-increment value.
+	generatesForZero bool
 }
 
 // fieldEncoder completes w with the value of f.
 type fieldEncoder func(c Codec, f image.Field, w *wireField) error
 
 var dialects = map[schema.Dialect]dialect{
-	schema.MySQL:      {mysqlValues.insert, mysqlValues.update, Codec.mysqlBefore, Codec.mysqlAfter},
-	schema.PostgreSQL: {insert: (*rowSet).insertPostgres, update: (*rowSet).updatePostgres},
+	schema.MySQL:      {mysqlValues.insert, mysqlValues.update, Codec.mysqlBefore, Codec.mysqlAfter, mysqlForJava, true},
+	schema.PostgreSQL: {insert: (*rowSet).insertPostgres, update: (*rowSet).updatePostgres, java: postgresForJava},
 	schema.SQLite:     {insert: plainValues.insert, update: plainValues.update},
 }

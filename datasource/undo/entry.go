@@ -26,6 +26,8 @@ type Entry struct {
 	Shape Shape
 	// Extension is "" for an entry that every reader can undo.
 	Extension Extension
+	// GoOnly means that Java might not restore the rows exactly. It is stored in the record's Context.
+	GoOnly bool
 }
 
 // NewEntry builds an entry from the whole rows before and after a statement. It keeps only what a rollback needs.
@@ -76,5 +78,5 @@ func (r Record) Context() Context {
 	if slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.Extension != "" }) {
 		return Context{Serializer: extendedSerializer}
 	}
-	return Context{}
+	return Context{GoOnly: slices.ContainsFunc(r.Entries, func(e Entry) bool { return e.GoOnly })}
 }

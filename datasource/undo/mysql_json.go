@@ -7,6 +7,8 @@ import (
 	"strings"
 )
 
+const plainDocument = "CAST(? AS JSON)"
+
 // documentMark is the place of a JSON document in a statement of MySQL, whose parser of JSON
 // does not read every number exactly: 109.98899999999999 becomes 109.989, and 9.90, which a
 // DECIMAL within a document is shown as, becomes 9.9. Those numbers are set again as SQL's.
@@ -20,9 +22,9 @@ func documentMark(text string) string {
 		}
 	})
 	if b.Len() == 0 {
-		return "CAST(? AS JSON)"
+		return plainDocument
 	}
-	return "JSON_SET(CAST(? AS JSON)" + b.String() + ")"
+	return "JSON_SET(" + plainDocument + b.String() + ")"
 }
 
 // eachNumber visits the numbers of the next value, each with its path in MySQL's form.

@@ -1,6 +1,7 @@
 package undo
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -297,30 +298,32 @@ func (c Codec) decodeArray(raw json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, known := arrayElements[w.BaseName]; !known {
+	of, known := arrayElements[w.BaseName]
+	if !known {
 		return nil, fmt.Errorf("%w: an array of %s", ErrForeign, w.BaseName)
 	}
-	text, err := c.arrayText(w.Elements, maxDimensions)
+	text, err := c.arrayText(w.Elements, of.class, maxDimensions)
 	return image.Array{Elements: w.BaseName, Text: text}, err
 }
 
-// arrayText is an array as PostgreSQL writes it.
-func (c Codec) arrayText(raw json.RawMessage, dimensions int) (string, error) {
-	parts, err := decodeAs[[]json.RawMessage](raw)
+// arrayText is an array as PostgreSQL writes it. Up to Seata 2.5 each dimension is [class, elements]; 2.6 leaves most
+// classes out. The two cannot be confused, because no array has both a string and an array as its elements.
+func (c Codec) arrayText(raw json.RawMessage, class string, dimensions int) (string, error) {
+	elements, err := decodeAs[[]json.RawMessage](raw)
+	if err == nil && len(elements) == 2 && bytes.HasPrefix(elements[0], []byte(`"[`)) && elements[1][0] == '[' {
+		elements, err = decodeAs[[]json.RawMessage](elements[1])
+	}
 	if err != nil {
 		return "", err
 	}
-	if len(parts) != 2 || dimensions == 0 {
-		return "", undecodable("an array that is not [class, elements] of at most %d dimensions", maxDimensions)
-	}
-	elements, err := decodeAs[[]json.RawMessage](parts[1])
-	if err != nil {
-		return "", err
+	if elements == nil || dimensions == 0 {
+		return "", undecodable("an array without elements, or of more than %d dimensions", maxDimensions)
 	}
 	texts := make([]string, len(elements))
 	for i, e := range elements {
-		if strings.HasPrefix(string(e), `["[`) {
-			if texts[i], err = c.arrayText(e, dimensions-1); err != nil {
+		scalarWithClass := class != classString && bytes.HasPrefix(e, []byte(`["java.`))
+		if e[0] == '[' && !scalarWithClass {
+			if texts[i], err = c.arrayText(e, class, dimensions-1); err != nil {
 				return "", err
 			}
 			continue
@@ -334,6 +337,18 @@ func (c Codec) arrayText(raw json.RawMessage, dimensions int) (string, error) {
 	return "{" + strings.Join(texts, ",") + "}", nil
 }
 
+// withoutExponent spells out a small number, which BigDecimal writes as 1.0E-8.
+func withoutExponent(number string) string {
+	mantissa, exponent, _ := strings.Cut(number, "E-")
+	places, err := strconv.ParseInt(exponent, 10, 16)
+	if err != nil || places < 1 {
+		return number
+	}
+	digits := strings.TrimPrefix(mantissa, "-")
+	sign := strings.TrimSuffix(mantissa, digits)
+	return sign + "0." + strings.Repeat("0", int(places)-1) + strings.Replace(digits, ".", "", 1)
+}
+
 // elementText is one element as PostgreSQL writes it.
 func elementText(v any) string {
 	switch v := v.(type) {
@@ -341,6 +356,8 @@ func elementText(v any) string {
 		return "NULL"
 	case bool:
 		return fmt.Sprint(v)[:1]
+	case image.Decimal:
+		return withoutExponent(string(v))
 	case string:
 		special := func(r rune) bool { return strings.ContainsRune("{},\"\\ \t\n\r\v\f", r) }
 		if v != "" && !strings.EqualFold(v, "NULL") && !slices.ContainsFunc([]rune(v), special) {

@@ -100,11 +100,26 @@ func TestPostgresValuesOfJava(t *testing.T) {
 		`{"@class":"org.postgresql.geometric.PGpoint","x":1}`:                                                                                                           ErrForeign,
 		`{"@class":"org.postgresql.util.PGInterval","years":3000000000}`:                                                                                                ErrUndecodable,
 		`{"@class":"org.apache.seata.rm.datasource.sql.serial.SerialArray","elements":["[L;",[1]],"baseTypeName":"money"}`:                                              ErrForeign,
-		`{"@class":"org.apache.seata.rm.datasource.sql.serial.SerialArray","elements":["[L;"],"baseTypeName":"int4"}`:                                                   ErrUndecodable,
+		`{"@class":"org.apache.seata.rm.datasource.sql.serial.SerialArray","elements":null,"baseTypeName":"int4"}`:                                                      ErrUndecodable,
 		`{"@class":"org.apache.seata.rm.datasource.sql.serial.SerialArray","elements":["[",[["[",[["[",[["[",[["[",[["[",[["[",[1]]]]]]]]]]]]]],"baseTypeName":"int4"}`: ErrUndecodable,
 	} {
 		_, err := Codec{}.decodeValue(json.RawMessage(raw))
 		require.ErrorIs(t, err, want, raw)
+	}
+}
+
+func TestArraysOfSeata26(t *testing.T) {
+	for _, c := range []struct{ base, elements, want string }{
+		{"text", `[]`, `{}`},
+		{"text", `["[Ljava.lang.String;","x"]`, `{[Ljava.lang.String;,x}`},
+		{"text", `[["java.lang.String","b"],["[c",null]]`, `{{java.lang.String,b},{[c,NULL}}`},
+		{"int8", `[1,9223372036854775807]`, `{1,9223372036854775807}`},
+		{"numeric", `[["java.math.BigDecimal",1.50],["java.math.BigDecimal",-1.0E-8]]`, `{1.50,-0.000000010}`},
+	} {
+		raw := fmt.Sprintf(`{"@class":"%s","baseTypeName":"%s","elements":%s}`, ApachePackage+classPath+arrayClass, c.base, c.elements)
+		got, err := Codec{}.decodeValue(json.RawMessage(raw))
+		require.NoError(t, err, raw)
+		assert.Equal(t, image.Array{Elements: c.base, Text: c.want}, got)
 	}
 }
 

@@ -74,7 +74,7 @@ func Packages() []Package {
 		{"server/signon", false, "lets users log in with OpenID Connect: tells the name and the role that a provider's claims give", []string{"server/operator", "internal/bounded"}},
 		{"server/operator", false, "the values of the HTTP API for operators, and a client for it", []string{"internal/rowdiff"}},
 		{"server/repairsql", false, "writes the SQL that repairs dirty rollbacks", []string{"server/operator"}},
-		{"server/peers", false, "the connected clients; chooses the channel for a resource in Seata's order of fallback", []string{"protocol/ext", "internal/inquiry", "protocol/rpc"}},
+		{"server/peers", false, "the connected clients; chooses the channel for a resource in Seata's order of fallback", []string{"server/txn", "internal/inquiry", "protocol/rpc"}},
 		{"server/internal/allowlist", false, "decides which URLs may be called", nil},
 		{"server/callback", false, "confirms and cancels the branches that are enlisted over HTTP",
 			[]string{"server/operator", "protocol", "server/internal/allowlist", "internal/callsign"}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 const stock = "jdbc:mysql://db:3306/stock"
@@ -51,7 +52,7 @@ func TestOrderReachesAClientThatNamesNoResources(t *testing.T) {
 	again := a.client("shop", "")
 	// One-way, as only seata-go registers.
 	require.NoError(t, again.conn.Send(&protocol.RegisterTM{Identity: protocol.Identity{Version: "1.1.0", ApplicationID: "shop"}}))
-	eventually(t, func() bool { return b.peers.Serves(stock, "shop:127.0.0.1:1", false) })
+	eventually(t, func() bool { return b.peers.Serves(stock, "shop:127.0.0.1:1", txn.SameApplication) })
 	tm.rollback(x)
 	require.Equal(t, branch, again.order())
 	tm.is(x, protocol.StatusRollbacked)

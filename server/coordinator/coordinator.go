@@ -22,7 +22,7 @@ type Dispatcher interface {
 	// Send sends a phase-two request to a channel of the resource, in Seata's order of fallback from the client that
 	// registered the branch. done is called once, from any goroutine, with the answer or with the error that there was
 	// none within timeout. Send does not block.
-	Send(resourceID, clientID string, anyApplication bool, order protocol.Message,
+	Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 		timeout time.Duration, done func(protocol.Message, error))
 }
 

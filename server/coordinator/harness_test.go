@@ -280,7 +280,7 @@ type ordered struct {
 }
 
 // Send implements Dispatcher.
-func (r *managers) Send(resource, client string, _ bool, m protocol.Message, timeout time.Duration,
+func (r *managers) Send(resource, client string, _ txn.Reach, m protocol.Message, timeout time.Duration,
 	done func(protocol.Message, error)) {
 	var once sync.Once
 	o := &ordered{resource: resource, client: client, message: m}

@@ -130,7 +130,7 @@ func refusalOf(r *txn.Refusal) error {
 // Reacher is a Dispatcher that knows who would get a phase-two request.
 type Reacher interface {
 	// Serves reports whether a client is connected that Send would send a phase-two request to.
-	Serves(resourceID, clientID string, anyApplication bool) bool
+	Serves(resourceID, clientID string, reach txn.Reach) bool
 }
 
 // prepareResolve finds out whether a process may carry out a phase-two request to the branch.

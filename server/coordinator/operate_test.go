@@ -229,4 +229,4 @@ func TestAResolutionThatNeedsTheService(t *testing.T) {
 // abandoned is a Dispatcher to which no service is connected.
 type abandoned struct{ Dispatcher }
 
-func (abandoned) Serves(string, string, bool) bool { return false }
+func (abandoned) Serves(string, string, txn.Reach) bool { return false }

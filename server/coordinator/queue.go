@@ -77,7 +77,7 @@ func (q *phaseTwoQueues) send(o *txn.Order, r *round) {
 // dispatch hands a phase-two request that has its place to the dispatcher.
 func (q *phaseTwoQueues) dispatch(order queuedRequest) {
 	o, r := order.order, order.round
-	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.AnyApplication, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
+	q.cfg.Dispatcher.Send(o.ResourceID, o.ClientID, o.Reach, message(o, r.answers.Rollback), q.cfg.AnswerTimeout,
 		func(m protocol.Message, err error) {
 			q.release(order.queue)
 			r.end(o, m, err)

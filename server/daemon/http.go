@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/server/callback"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/internal/allowlist"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -65,12 +66,12 @@ func (s *coordinatorServer) applications() *api.Applications {
 }
 
 // Send implements coordinator.Dispatcher.
-func (o dispatcher) Send(resourceID, clientID string, anyApplication bool, m message, timeout time.Duration, done func(message, error)) {
+func (o dispatcher) Send(resourceID, clientID string, reach txn.Reach, m message, timeout time.Duration, done func(message, error)) {
 	if protocol.IsHTTPClient(clientID) {
 		o.server.callbacks.Send(m, timeout, done)
 		return
 	}
-	o.Registry.Send(resourceID, clientID, anyApplication, m, timeout, done)
+	o.Registry.Send(resourceID, clientID, reach, m, timeout, done)
 }
 
 // allServeHTTP returns an error if a node may be unable to end transactions over HTTP.

@@ -300,8 +300,8 @@ type dispatcher struct {
 
 // Serves implements coordinator.Reacher. As long as a node has no link to this one, it may have
 // any client.
-func (o dispatcher) Serves(resourceID, clientID string, anyApplication bool) bool {
-	return o.missesNode() || o.Registry.Serves(resourceID, clientID, anyApplication)
+func (o dispatcher) Serves(resourceID, clientID string, reach txn.Reach) bool {
+	return o.missesNode() || o.Registry.Serves(resourceID, clientID, reach)
 }
 
 // Inquire implements coordinator.Inquirer.

@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/protocol/rpc"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // An order is in the codec and the compressor of the client's last registration;
@@ -35,7 +36,7 @@ func TestOrdersAreWrittenAsTheClientRegistered(t *testing.T) {
 	}
 	order := func() rpc.Request {
 		answered := make(chan error, 1)
-		w.cfg.Peers.Send("db", "", false, &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x", BranchID: 1, ResourceID: "db"}},
+		w.cfg.Peers.Send("db", "", txn.SameApplication, &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "x", BranchID: 1, ResourceID: "db"}},
 			time.Minute, func(_ protocol.Message, err error) { answered <- err })
 		require.NoError(t, <-answered)
 		return <-received

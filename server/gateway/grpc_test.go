@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/native"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 const sendRequest = "/org.apache.seata.protocol.protobuf.SeataService/sendRequest"
@@ -121,7 +122,7 @@ func TestGRPCChannels(t *testing.T) {
 	}
 
 	done := make(chan protocol.Message, 1)
-	w.cfg.Peers.Send("db", "app:another", false, &protocol.BranchCommit{}, patience, func(m protocol.Message, err error) {
+	w.cfg.Peers.Send("db", "app:another", txn.SameApplication, &protocol.BranchCommit{}, patience, func(m protocol.Message, err error) {
 		if err != nil {
 			w.t.Error(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // Java's clients send credentials with RegisterTM; a server that has none set up
@@ -69,7 +70,7 @@ func TestUnregisterRM(t *testing.T) {
 	require.True(t, m.(*protocol.UnregisterRMResult).Identified)
 
 	failed := make(chan error, 1)
-	w.cfg.Peers.Send("db1", "app:"+c.LocalAddr().String(), true, &protocol.BranchCommit{}, patience,
+	w.cfg.Peers.Send("db1", "app:"+c.LocalAddr().String(), txn.AnyApplication, &protocol.BranchCommit{}, patience,
 		func(_ protocol.Message, err error) { failed <- err })
 	require.Error(t, <-failed)
 	w.cfg.Peers.DeleteUndoLogs(7)

@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/peers"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // seataGo is what a client of seata-go introduces itself as, without waiting for the answer.
@@ -92,7 +93,7 @@ func TestASeataGoClientGetsOrdersWithoutNamingResources(t *testing.T) {
 	c.send(frame.OneWay, 1, seataGo, nil)
 	c.receive()
 	order := &protocol.BranchRollback{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 3, ResourceID: "db"}}
-	w.cfg.Peers.Send("db", "app:127.0.0.1:1", false, order, patience, func(protocol.Message, error) {})
+	w.cfg.Peers.Send("db", "app:127.0.0.1:1", txn.SameApplication, order, patience, func(protocol.Message, error) {})
 	f, m := c.receive()
 	require.Equal(t, order, m)
 	require.Greater(t, f.ID, int32(firstOrderID))
@@ -113,7 +114,7 @@ func TestAnAnswerOnAnotherConnection(t *testing.T) {
 	asked := join()
 	answered := make(chan protocol.Message, 1)
 	order := &protocol.BranchRollback{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 3, ResourceID: "db"}}
-	w.cfg.Peers.Send("db", "app:"+asked.LocalAddr().String(), false, order, patience, func(m protocol.Message, _ error) { answered <- m })
+	w.cfg.Peers.Send("db", "app:"+asked.LocalAddr().String(), txn.SameApplication, order, patience, func(m protocol.Message, _ error) { answered <- m })
 	f, _ := asked.receive()
 	answer := &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{
 		TxResult: protocol.OK(), XID: "h:1:2", BranchID: 3, Status: protocol.BranchPhaseTwoRollbacked,

@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/native"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // recorded is one frame that a Java client and a Java server exchanged.
@@ -250,7 +251,7 @@ func (p *player) playOrder(r *recorded) {
 		err     error
 	}
 	done := make(chan outcome, 1)
-	p.cfg.Peers.Send(resource, "anchor-app:"+c.LocalAddr().String(), false, r.message, patience,
+	p.cfg.Peers.Send(resource, "anchor-app:"+c.LocalAddr().String(), txn.SameApplication, r.message, patience,
 		func(m protocol.Message, err error) { done <- outcome{m, err} })
 	got := c.readFrame()
 	id := binary.BigEndian.Uint32(got[12:])

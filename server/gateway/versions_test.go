@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/frame"
 	"github.com/qiao-tx/qiao/protocol/native"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // frames0 are the frames of version 0 that Java's encoders wrote, by name and
@@ -80,7 +81,7 @@ func TestVersion0Client(t *testing.T) {
 	// It does not know this message; an order that follows is the next it reads.
 	w.cfg.Peers.DeleteUndoLogs(7)
 	done := make(chan protocol.Message, 1)
-	w.cfg.Peers.Send("jdbc:mysql://192.0.2.2:3306/a", "app:"+c.LocalAddr().String(), false, &protocol.BranchCommit{
+	w.cfg.Peers.Send("jdbc:mysql://192.0.2.2:3306/a", "app:"+c.LocalAddr().String(), txn.SameApplication, &protocol.BranchCommit{
 		BranchOrder: protocol.BranchOrder{
 			XID: "192.0.2.2:8091:42", BranchID: 43, ResourceID: "jdbc:mysql://192.0.2.2:3306/a", ApplicationData: "{}",
 		},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // services carry out the orders for all branches, unless they are away.
@@ -23,7 +24,7 @@ type services struct {
 	did map[int64]string
 }
 
-func (s *services) Send(_, _ string, _ bool, order protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
+func (s *services) Send(_, _ string, _ txn.Reach, order protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.away {

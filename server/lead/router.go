@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -543,15 +544,15 @@ type fenced struct {
 }
 
 // Serves implements coordinator.Reacher.
-func (f fenced) Serves(resourceID, clientID string, anyApplication bool) bool {
+func (f fenced) Serves(resourceID, clientID string, reach txn.Reach) bool {
 	connected, knows := f.orders.(coordinator.Reacher)
-	return !knows || connected.Serves(resourceID, clientID, anyApplication)
+	return !knows || connected.Serves(resourceID, clientID, reach)
 }
 
-func (f fenced) Send(resourceID, clientID string, anyApplication bool, order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
+func (f fenced) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
 	if err := f.term.Check(); err != nil {
 		done(nil, err)
 		return
 	}
-	f.orders.Send(resourceID, clientID, anyApplication, order, timeout, done)
+	f.orders.Send(resourceID, clientID, reach, order, timeout, done)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/memory"
 )
@@ -121,7 +122,7 @@ func (w *world) elect(node string) {
 
 type nobody struct{}
 
-func (nobody) Send(_, _ string, _ bool, _ protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
+func (nobody) Send(_, _ string, _ txn.Reach, _ protocol.Message, _ time.Duration, done func(protocol.Message, error)) {
 	done(nil, errors.New("nobody"))
 }
 
@@ -490,7 +491,7 @@ func TestADoubtfulCommitIsNoRollback(t *testing.T) {
 // silent gives orders that nobody answers.
 type silent struct{}
 
-func (silent) Send(_, _ string, _ bool, _ protocol.Message, _ time.Duration, _ func(protocol.Message, error)) {
+func (silent) Send(_, _ string, _ txn.Reach, _ protocol.Message, _ time.Duration, _ func(protocol.Message, error)) {
 }
 
 // A commit is decided and waits for a resource manager when its node loses the lead, and no other one is found: its client must
@@ -706,9 +707,9 @@ func TestOrdersAreFenced(t *testing.T) {
 	over := &term{ended: make(chan struct{})}
 	var got error
 	take := func(_ protocol.Message, err error) { got = err }
-	Fenced(nobody{}, over).Send("", "", false, nil, 0, take)
+	Fenced(nobody{}, over).Send("", "", txn.SameApplication, nil, 0, take)
 	require.ErrorContains(t, got, "nobody")
 	close(over.ended)
-	Fenced(nobody{}, over).Send("", "", false, nil, 0, take)
+	Fenced(nobody{}, over).Send("", "", txn.SameApplication, nil, 0, take)
 	require.ErrorIs(t, got, errOver)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // ErrNoChannel: no connected client serves the resource. One may come back.
@@ -20,22 +21,22 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 // block.
 //
 // The channel is the one of clientID, which registered the branch, or else one of the same application on the same
-// address, of the same application, and, with anyApplication or without a clientID, of another one. Of equals, one of a
+// address, of the same application, and, if reach allows it or without a clientID, of another one. Of equals, one of a
 // client that is connected here comes before one at another node. Where there is none, it is one of the application
 // that does not name its resources. A process that fails again and again to undo branches of AT is passed over for
 // others of its application. A resource id with an address such as localhost may mean another database on each machine.
 // So a phase-two request for it goes to another application only on the machine of clientID: elsewhere that would find
 // nothing to undo, and answer that it is done.
-func (r *Registry) Send(resourceID, clientID string, anyApplication bool, order protocol.Message,
+func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error),
 ) {
-	r.send(&request{resourceID, clientID, anyApplication, order, timeout, done}, nil)
+	r.send(&request{resourceID, clientID, reach, order, timeout, done}, nil)
 }
 
 // request is what Send was asked for.
 type request struct {
 	resourceID, clientID string
-	anyApplication       bool
+	reach                txn.Reach
 	order                protocol.Message
 	timeout              time.Duration
 	done                 func(protocol.Message, error)
@@ -44,14 +45,14 @@ type request struct {
 // send sends the phase-two request to the best channel but those that had ended before they got it, which this node may
 // learn later than from their node's answer.
 func (r *Registry) send(s *request, ended []*Channel) {
-	c := r.choose(s.resourceID, s.clientID, s.anyApplication, ended...)
+	c := r.choose(s.resourceID, s.clientID, s.reach, ended...)
 	if c == nil {
-		s.done(nil, fmt.Errorf("%w %s%s", ErrNoChannel, protocol.HideCredentials(s.resourceID), r.renamed(s.resourceID, s.clientID)))
+		s.done(nil, r.noChannel(s, ended))
 		return
 	}
 	undo := isUndo(s.order)
 	if undo {
-		c = r.fallbackFor(c, s.resourceID, ended)
+		c = r.fallbackFor(c, s, ended)
 	}
 	c.carrier.Go(s.order, s.timeout, func(answer protocol.Message, err error) {
 		if errors.Is(err, ErrEnded) {
@@ -74,38 +75,59 @@ func (r *Registry) send(s *request, ended []*Channel) {
 			s.done(nil, fmt.Errorf("resource manager %s: %w", c.Identity().ClientID, err))
 			return
 		}
+		if s.reach == txn.GoFirst && !c.usesGoSDK(s.clientID) {
+			answer = leaveToGo(c, answer)
+		}
 		s.done(answer, nil)
 	})
 }
 
+// noChannel says why nobody gets a request.
+func (r *Registry) noChannel(s *request, ended []*Channel) error {
+	resource := protocol.HideCredentials(s.resourceID)
+	if s.reach == txn.GoFirst || s.reach == txn.GoOnly {
+		if other := r.choose(s.resourceID, s.clientID, txn.AnyApplication, ended...); other != nil {
+			return fmt.Errorf("%w %s for a branch of %s, whose rows %s might not restore exactly; %s",
+				ErrNoChannel, resource, s.clientID, other.Identity().ClientID, waitsForGo)
+		}
+	}
+	return fmt.Errorf("%w %s%s", ErrNoChannel, resource, r.renamed(s.resourceID, s.clientID))
+}
+
 // choose picks a channel that is none of those excluded, or returns nil.
-func (r *Registry) choose(resourceID, clientID string, anyApplication bool, excluded ...*Channel) *Channel {
+func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded ...*Channel) *Channel {
+	if reach == txn.GoFirst {
+		if c := r.choose(resourceID, clientID, txn.GoOnly, excluded...); c != nil {
+			return c
+		}
+	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	fits := func(c *Channel) bool { return c.within(reach, resourceID, clientID) && !slices.Contains(excluded, c) }
 	// A new process may have the port of one that is gone.
 	for _, c := range r.clients[clientID] {
-		if c.serves(resourceID) && !slices.Contains(excluded, c) {
+		if c.serves(resourceID) && fits(c) {
 			return c
 		}
 	}
 	application, address := splitClientID(clientID)
 	wanted := hostKey{application: application, ip: address.Addr()}
-	anyApplication = anyApplication || clientID == ""
+	anyApplication := reach != txn.SameApplication || clientID == ""
 	local := anyApplication && wanted.ip.IsValid() && isLocal(resourceID)
 	hostFits := func(key hostKey) bool {
 		return key.application == application || anyApplication && (!local || key.ip == wanted.ip)
 	}
-	best := r.nearest(resourceID, wanted, rankNone, hostFits, func(c *Channel) bool { return !slices.Contains(excluded, c) })
+	best := r.nearest(resourceID, wanted, rankNone, hostFits, fits)
 	if best != nil {
 		return best
 	}
 	if parts := splitResources(resourceID); len(parts) > 1 { // a registration has split it, and only one node knows what Prove has added
 		best = r.nearest(parts[0], wanted, rankNone, hostFits, func(c *Channel) bool {
-			return !slices.Contains(excluded, c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
+			return fits(c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
 		})
 	}
 	if best == nil {
-		best = r.unnamedOf(wanted, excluded)
+		best = r.unnamedOf(wanted, fits)
 	}
 	return best
 }

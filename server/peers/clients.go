@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // Client is a registered channel as people see it.
@@ -35,8 +36,8 @@ func (r *Registry) Clients() []Client {
 
 // Serves reports whether a client is connected that Send would send a phase-two request to. A branch that is
 // enlisted over HTTP needs none.
-func (r *Registry) Serves(resourceID, clientID string, anyApplication bool) bool {
-	return protocol.IsHTTPClient(clientID) || r.choose(resourceID, clientID, anyApplication) != nil
+func (r *Registry) Serves(resourceID, clientID string, reach txn.Reach) bool {
+	return protocol.IsHTTPClient(clientID) || r.choose(resourceID, clientID, reach) != nil
 }
 
 // Has reports whether the process that has a client id is connected.

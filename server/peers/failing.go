@@ -52,12 +52,13 @@ func (c *Channel) recordRollback(resource string, answer protocol.Message, err e
 
 // fallbackFor returns another process of the same application for a rollback if c fails at those, and c if there is none. A database on
 // localhost may be another one on each machine.
-func (r *Registry) fallbackFor(c *Channel, resource string, excluded []*Channel) *Channel {
+func (r *Registry) fallbackFor(c *Channel, s *request, excluded []*Channel) *Channel {
 	if !c.failing.Load() {
 		return c
 	}
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	resource := s.resourceID
 	fails := func(c *Channel) bool {
 		f := c.failures[resource]
 		return f.times >= failsAfter && time.Since(f.last) < failsFor
@@ -67,6 +68,8 @@ func (r *Registry) fallbackFor(c *Channel, resource string, excluded []*Channel)
 	}
 	other := r.nearest(resource, c.hostKey, rankOtherApplication, func(key hostKey) bool {
 		return !isLocal(resource) || key.ip == c.hostKey.ip
-	}, func(other *Channel) bool { return !fails(other) && !slices.Contains(excluded, other) })
+	}, func(other *Channel) bool {
+		return !fails(other) && other.within(s.reach, resource, s.clientID) && !slices.Contains(excluded, other)
+	})
 	return cmp.Or(other, c)
 }

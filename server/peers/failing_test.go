@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // rollBack orders a process to roll a branch back until the order succeeds, and returns who got it.
@@ -29,7 +30,7 @@ func (w *world) rollBack(t *testing.T, typ protocol.BranchType, resource, client
 	}
 	order := &protocol.BranchRollback{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 3, Type: typ, ResourceID: resource}}
 	for done := false; !done && len(asked) < 5; {
-		w.Send(resource, client, false, order, time.Second, func(answer protocol.Message, err error) {
+		w.Send(resource, client, txn.SameApplication, order, time.Second, func(answer protocol.Message, err error) {
 			done = err == nil && answer.(*protocol.BranchRollbackResult).Status == protocol.BranchPhaseTwoRollbacked
 		})
 	}

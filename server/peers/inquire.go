@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // inquiryTimeout is how long an operator's query waits for a client.
@@ -42,7 +43,7 @@ func (r *Registry) Inquire(q inquiry.Request, clientID string) inquiry.Report {
 // candidates returns the channels that serve a resource, and the one that Send would fall back on.
 func (r *Registry) candidates(resource, clientID string) []*Channel {
 	found := map[*Channel]bool{}
-	if c := r.choose(resource, clientID, false); c != nil {
+	if c := r.choose(resource, clientID, txn.SameApplication); c != nil {
 		found[c] = true
 	}
 	application, _ := splitClientID(clientID)

@@ -16,6 +16,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // fakeConn answers every order with what it is told to.
@@ -84,16 +85,16 @@ func TestChoiceInSeatasOrder(t *testing.T) {
 	w.rm(t, "app", "10.0.0.9:1001", "elsewhere")
 
 	const client = "app:10.0.0.1:1001"
-	require.Same(t, exact, w.choose("db", client, false))
+	require.Same(t, exact, w.choose("db", client, txn.SameApplication))
 	exact.Close()
-	require.Same(t, samePort, w.choose("db", client, false))
+	require.Same(t, samePort, w.choose("db", client, txn.SameApplication))
 	samePort.Close()
-	require.Same(t, otherIP, w.choose("db", client, true))
+	require.Same(t, otherIP, w.choose("db", client, txn.AnyApplication))
 	otherIP.Close()
-	require.Nil(t, w.choose("db", client, false))
-	require.Same(t, otherApp, w.choose("db", client, true))
+	require.Nil(t, w.choose("db", client, txn.SameApplication))
+	require.Same(t, otherApp, w.choose("db", client, txn.AnyApplication))
 	otherApp.Close()
-	require.Nil(t, w.choose("db", client, true))
+	require.Nil(t, w.choose("db", client, txn.AnyApplication))
 }
 
 // Two services on machines of their own, each with a database on localhost: neither undoes what the other has done.
@@ -101,13 +102,13 @@ func TestALocalDatabaseIsAnotherOneElsewhere(t *testing.T) {
 	for _, db := range []string{"jdbc:mysql://localhost:3306/shop", "jdbc:postgresql://127.0.0.1:5432/shop", "app:secret@tcp([::1]:3306)/shop"} {
 		w := newWorld()
 		elsewhere := w.rm(t, "stock", "10.0.0.2:1001", db)
-		require.Nil(t, w.choose(db, "order:10.0.0.1:1001", true), db)
-		require.Same(t, elsewhere, w.choose(db, "", true), "nobody knows where the branch was registered, as another program may have left it")
-		require.False(t, w.Serves(db, "order:10.0.0.1:1001", true), db)
+		require.Nil(t, w.choose(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
+		require.Same(t, elsewhere, w.choose(db, "", txn.AnyApplication), "nobody knows where the branch was registered, as another program may have left it")
+		require.False(t, w.Serves(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
 		beside := w.rm(t, "stock", "10.0.0.1:1002", db)
-		require.Same(t, beside, w.choose(db, "order:10.0.0.1:1001", true), db)
+		require.Same(t, beside, w.choose(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
 		replica := w.rm(t, "order", "10.0.0.3:1001", db) // each may reach it by a proxy beside it
-		require.Same(t, replica, w.choose(db, "order:10.0.0.1:1001", true), db)
+		require.Same(t, replica, w.choose(db, "order:10.0.0.1:1001", txn.AnyApplication), db)
 	}
 }
 
@@ -115,17 +116,17 @@ func TestALocalDatabaseIsAnotherOneElsewhere(t *testing.T) {
 func TestSagaGoesToAnyChannelOfItsResource(t *testing.T) {
 	w := newWorld()
 	saga := w.rm(t, "app", "10.0.0.1:1001", "app#group")
-	require.Same(t, saga, w.choose("app#group", "", false))
+	require.Same(t, saga, w.choose("app#group", "", txn.SameApplication))
 }
 
 func TestMalformedClientID(t *testing.T) {
 	w := newWorld()
 	c := w.rm(t, "app", "10.0.0.1:1001", "db")
-	require.Same(t, c, w.choose("db", "app:nonsense", false), "the application is known")
+	require.Same(t, c, w.choose("db", "app:nonsense", txn.SameApplication), "the application is known")
 	for _, id := range []string{"nonsense", ":", "::", "[", ":[", "10.0.0.1:1001", "[::1]:1"} {
-		require.Nil(t, w.choose("db", id, false), id)
+		require.Nil(t, w.choose("db", id, txn.SameApplication), id)
 	}
-	require.Same(t, c, w.choose("db", "nonsense", true))
+	require.Same(t, c, w.choose("db", "nonsense", txn.AnyApplication))
 }
 
 // Java takes the first colon for the end of the application.
@@ -133,7 +134,7 @@ func TestApplicationWithColons(t *testing.T) {
 	w := newWorld()
 	for _, address := range []string{"10.0.0.1:1001", "[::1]:1001"} {
 		c := w.rm(t, "team:app", address, "db")
-		require.Same(t, c, w.choose("db", c.Identity().ClientID, false))
+		require.Same(t, c, w.choose("db", c.Identity().ClientID, txn.SameApplication))
 	}
 }
 
@@ -145,14 +146,14 @@ func TestStandIn(t *testing.T) {
 	second := w.rm(t, "app", "10.0.0.1:1002", "db2")
 	elsewhere := w.rm(t, "app", "10.0.0.2:1003", "db2")
 	const client = "app:10.0.0.1:1002"
-	require.Same(t, second, w.choose("db2", client, false))
+	require.Same(t, second, w.choose("db2", client, txn.SameApplication))
 	second.Close()
-	require.Same(t, elsewhere, w.choose("db2", client, false))
+	require.Same(t, elsewhere, w.choose("db2", client, txn.SameApplication))
 	elsewhere.Close()
-	require.Same(t, first, w.choose("db2", client, false))
-	require.Same(t, first, w.choose("db2", "app:10.0.0.1:1001", false), "it registered the branch itself")
+	require.Same(t, first, w.choose("db2", client, txn.SameApplication))
+	require.Same(t, first, w.choose("db2", "app:10.0.0.1:1001", txn.SameApplication), "it registered the branch itself")
 	first.Close()
-	require.Nil(t, w.choose("db2", client, false))
+	require.Nil(t, w.choose("db2", client, txn.SameApplication))
 	require.Equal(t, Stats{}, w.Stats())
 }
 
@@ -192,7 +193,7 @@ func TestReconnectFromTheSamePort(t *testing.T) {
 	old := w.rm(t, "app", "10.0.0.1:1001", "db")
 	again := w.rm(t, "app", "10.0.0.1:1001", "db")
 	old.Close()
-	require.Same(t, again, w.choose("db", "app:10.0.0.1:1001", false))
+	require.Same(t, again, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
 }
 
 // A proxy carries two replicas of a service over one connection of gRPC, so that they have one address. When one of them ends, the
@@ -201,8 +202,8 @@ func TestTwoClientsBehindOneConnection(t *testing.T) {
 	w := newWorld()
 	first, second := w.rm(t, "app", "10.0.0.1:1001", "db"), w.rm(t, "app", "10.0.0.1:1001", "db")
 	second.Close()
-	require.Same(t, first, w.choose("db", "app:10.0.0.1:1001", false))
-	require.Same(t, first, w.choose("db", "app:10.0.0.2:1", false))
+	require.Same(t, first, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
+	require.Same(t, first, w.choose("db", "app:10.0.0.2:1", txn.SameApplication))
 	require.True(t, w.Has("app:10.0.0.1:1001"))
 	first.Close()
 	require.Empty(t, w.hosts)
@@ -225,7 +226,7 @@ func TestNewProcessOnTheOldPort(t *testing.T) {
 	w.rm(t, "app", "10.0.0.1:1001", "db").Close()
 	w.rm(t, "app", "10.0.0.1:1001", "other")
 	twin := w.rm(t, "app", "10.0.0.1:1002", "db")
-	require.Same(t, twin, w.choose("db", "app:10.0.0.1:1001", false))
+	require.Same(t, twin, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
 }
 
 func TestAnotherApplicationOnTheSameChannel(t *testing.T) {
@@ -233,9 +234,9 @@ func TestAnotherApplicationOnTheSameChannel(t *testing.T) {
 	c := w.rm(t, "app", "10.0.0.1:1001", "db")
 	_, err := c.RegisterRM(&protocol.Identity{ApplicationID: "renamed"}, "db2", false)
 	require.NoError(t, err)
-	require.Nil(t, w.choose("db", "app:10.0.0.1:1001", false))
-	require.Same(t, c, w.choose("db", "renamed:10.0.0.1:1001", false))
-	require.Same(t, c, w.choose("db2", "renamed:10.0.0.1:1001", false))
+	require.Nil(t, w.choose("db", "app:10.0.0.1:1001", txn.SameApplication))
+	require.Same(t, c, w.choose("db", "renamed:10.0.0.1:1001", txn.SameApplication))
+	require.Same(t, c, w.choose("db2", "renamed:10.0.0.1:1001", txn.SameApplication))
 }
 
 func TestUnregister(t *testing.T) {
@@ -243,8 +244,8 @@ func TestUnregister(t *testing.T) {
 	first := w.rm(t, "app", "10.0.0.1:1001", "db1,db2")
 	second := w.rm(t, "app", "10.0.0.1:1002", "db1")
 	first.Unregister("db1,db2,unknown")
-	require.Same(t, second, w.choose("db1", "app:10.0.0.7:1", false))
-	require.Nil(t, w.choose("db2", "app:10.0.0.7:1", false))
+	require.Same(t, second, w.choose("db1", "app:10.0.0.7:1", txn.SameApplication))
+	require.Nil(t, w.choose("db2", "app:10.0.0.7:1", txn.SameApplication))
 	w.open("10.0.0.3:1").Unregister("db1") // never registered: nothing to do
 }
 
@@ -260,10 +261,10 @@ func TestIPv6AndMappedAddresses(t *testing.T) {
 	w := newWorld()
 	c := w.rm(t, "app", "[::1]:1001", "db")
 	require.Equal(t, "app:[::1]:1001", c.Identity().ClientID)
-	require.Same(t, c, w.choose("db", c.Identity().ClientID, false))
+	require.Same(t, c, w.choose("db", c.Identity().ClientID, txn.SameApplication))
 	mapped := w.rm(t, "app4", "[::ffff:10.0.0.1]:1001", "db")
 	require.Equal(t, "app4:10.0.0.1:1001", mapped.Identity().ClientID)
-	require.Same(t, mapped, w.choose("db", "app4:10.0.0.1:1001", false))
+	require.Same(t, mapped, w.choose("db", "app4:10.0.0.1:1001", txn.SameApplication))
 }
 
 var order = &protocol.BranchCommit{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 3, ResourceID: "db"}}
@@ -291,7 +292,7 @@ func TestSend(t *testing.T) {
 			c := w.rm(t, "app", "10.0.0.1:1001", "db")
 			c.conn.(*fakeConn).answer = func(protocol.Message) (protocol.Message, error) { return test.answer, test.err }
 			calls := 0
-			w.Send("db", "app:10.0.0.1:1001", false, order, time.Second, func(m protocol.Message, err error) {
+			w.Send("db", "app:10.0.0.1:1001", txn.SameApplication, order, time.Second, func(m protocol.Message, err error) {
 				calls++
 				if test.want == "" {
 					require.NoError(t, err)
@@ -308,7 +309,7 @@ func TestSend(t *testing.T) {
 		})
 	}
 	w := newWorld()
-	w.Send("db", "app:10.0.0.1:1001", true, order, time.Second, func(_ protocol.Message, err error) {
+	w.Send("db", "app:10.0.0.1:1001", txn.AnyApplication, order, time.Second, func(_ protocol.Message, err error) {
 		require.ErrorIs(t, err, ErrNoChannel)
 	})
 }
@@ -441,7 +442,7 @@ func TestAnyHistory(t *testing.T) {
 				}
 			}
 			wanted := name("db", 3)
-			chosen := w.choose(wanted, "app1:10.0.0.1:1", true)
+			chosen := w.choose(wanted, "app1:10.0.0.1:1", txn.AnyApplication)
 			if slices.ContainsFunc(open, func(c registered) bool { return c.resources[wanted] }) {
 				require.NotNil(t, chosen)
 			}

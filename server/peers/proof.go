@@ -1,10 +1,6 @@
 package peers
 
-import (
-	"slices"
-
-	"github.com/qiao-tx/qiao/protocol"
-)
+import "github.com/qiao-tx/qiao/protocol"
 
 // A client of seata-go has one connection for its transaction manager and its resource
 // manager, and names its resources once: not again when it has reconnected, and not to
@@ -105,11 +101,11 @@ func (r *Registry) removeUnnamed(c *Channel) {
 // unnamedOf picks a channel that may serve a resource which it has not named, or returns
 // nil. Which of several on one address it is, the map chooses, so that each is tried in
 // time. The lock is held.
-func (r *Registry) unnamedOf(wanted hostKey, excluded []*Channel) *Channel {
+func (r *Registry) unnamedOf(wanted hostKey, fits func(*Channel) bool) *Channel {
 	var best *Channel
 	bestRank := rankNone
 	for c := range r.unnamed[wanted.application] {
-		if rank := rankOf(c.hostKey, wanted, true); rank < bestRank && !slices.Contains(excluded, c) {
+		if rank := rankOf(c.hostKey, wanted, true); rank < bestRank && fits(c) {
 			best, bestRank = c, rank
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 func TestWhoNamesNoResourcesIsAskedLast(t *testing.T) {
@@ -17,16 +18,16 @@ func TestWhoNamesNoResourcesIsAskedLast(t *testing.T) {
 		require.NoError(t, c.RegisterUnnamed(who))
 	}
 	const branch = "app:10.0.0.1:1"
-	require.Same(t, near, w.choose("db", branch, false))
-	require.Same(t, far, w.choose("db", branch, false, near))
-	require.Nil(t, w.choose("db", "other:10.0.0.1:1", true), "of another application nobody knows what it has")
+	require.Same(t, near, w.choose("db", branch, txn.SameApplication))
+	require.Same(t, far, w.choose("db", branch, txn.SameApplication, near))
+	require.Nil(t, w.choose("db", "other:10.0.0.1:1", txn.AnyApplication), "of another application nobody knows what it has")
 	require.True(t, far.Prove(protocol.TypeAT, "db"))
 	require.False(t, far.Prove(protocol.TypeAT, "db"))
-	require.Same(t, far, w.choose("db", branch, false), "it is known to have the resource")
+	require.Same(t, far, w.choose("db", branch, txn.SameApplication), "it is known to have the resource")
 	far.Close()
-	require.Same(t, near, w.choose("db", branch, false))
+	require.Same(t, near, w.choose("db", branch, txn.SameApplication))
 	near.Close()
-	require.Nil(t, w.choose("db", branch, false))
+	require.Nil(t, w.choose("db", branch, txn.SameApplication))
 	require.Empty(t, w.unnamed)
 	require.ErrorIs(t, near.RegisterUnnamed(who), ErrEnded)
 }
@@ -47,7 +48,7 @@ func TestABranchProvesNothingOfWhoNamesItsResources(t *testing.T) {
 	w := newWorld()
 	consumer, provider := w.rm(t, "shop", "10.0.0.1:1", "db"), w.rm(t, "shop", "10.0.0.2:1", "db,reserve")
 	require.False(t, consumer.Prove(protocol.TypeTCC, "reserve"))
-	require.Same(t, provider, w.choose("reserve", consumer.Identity().ClientID, false))
+	require.Same(t, provider, w.choose("reserve", consumer.Identity().ClientID, txn.SameApplication))
 }
 
 // Java registers its resources as one list with commas, and its branches under the whole id.
@@ -56,7 +57,7 @@ func TestAResourceWithACommaIsProved(t *testing.T) {
 	w := newWorld()
 	c := w.rm(t, "shop", "10.0.0.1:1", hosts)
 	require.True(t, c.Prove(protocol.TypeXA, hosts))
-	require.Same(t, c, w.choose(hosts, c.Identity().ClientID, false))
+	require.Same(t, c, w.choose(hosts, c.Identity().ClientID, txn.SameApplication))
 }
 
 // Another node tells of it in a list, and a client that has reconnected has proved nothing yet.
@@ -64,10 +65,10 @@ func TestAResourceWithACommaIsKnownByItsParts(t *testing.T) {
 	const hosts = "jdbc:mysql://a:3306,b:3306/shop"
 	w := newWorld()
 	w.rm(t, "shop", "10.0.0.1:2", "jdbc:mysql://a:3306,b:3306/other")
-	require.Nil(t, w.choose(hosts, "shop:10.0.0.1:1", false))
+	require.Nil(t, w.choose(hosts, "shop:10.0.0.1:1", txn.SameApplication))
 	c := w.remote(t, "b", "shop", "10.0.0.2:1", hosts)
-	require.Same(t, c, w.choose(hosts, "shop:10.0.0.1:1", false))
-	require.Nil(t, w.choose(hosts, "stock:10.0.0.1:1", false))
+	require.Same(t, c, w.choose(hosts, "shop:10.0.0.1:1", txn.SameApplication))
+	require.Nil(t, w.choose(hosts, "stock:10.0.0.1:1", txn.SameApplication))
 }
 
 func TestTheProviderOfAnAction(t *testing.T) {

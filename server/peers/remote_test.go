@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // remote is a resource manager that is connected to another node.
@@ -26,10 +27,10 @@ func (w *world) remote(t require.TestingT, node, application, address, resources
 func TestChoiceAmongNodes(t *testing.T) {
 	for _, test := range []struct {
 		name     string
-		any      bool
+		reach    txn.Reach
 		channels string
 	}{
-		{"a client of this node goes before its equal at another", false, `
+		{"a client of this node goes before its equal at another", txn.SameApplication, `
 			app 10.0.0.1:1001 db
 			app 10.0.0.1:1001 db @b
 			app 10.0.0.1:1002 db
@@ -38,25 +39,25 @@ func TestChoiceAmongNodes(t *testing.T) {
 			app 10.0.0.2:1001 db @c
 			|
 			other 10.0.0.1:1001 db`},
-		{"the client that registered the branch goes before all others", false, `
+		{"the client that registered the branch goes before all others", txn.SameApplication, `
 			app 10.0.0.1:1001 db @b
 			app 10.0.0.1:1002 db`},
-		{"one of the same host before one nearer", false, `
+		{"one of the same host before one nearer", txn.SameApplication, `
 			app 10.0.0.1:1002 db @b
 			app 10.0.0.2:1002 db`},
-		{"another application last", true, `
+		{"another application last", txn.AnyApplication, `
 			app 10.0.0.2:1002 db @b
 			other 10.0.0.1:1001 db
 			other 10.0.0.1:1001 db @b`},
-		{"one that has the resource before one that stands in", true, `
+		{"one that has the resource before one that stands in", txn.AnyApplication, `
 			app 10.0.0.2:1001 db @b
 			other 10.0.0.3:1001 db @b
 			app 10.0.0.2:1002 elsewhere @b`},
-		{"nobody stands in for one at another node", true, `
+		{"nobody stands in for one at another node", txn.AnyApplication, `
 			app 10.0.0.2:1001 db @b
 			|
 			app 10.0.0.2:1002 elsewhere`},
-		{"without the resource", true, `
+		{"without the resource", txn.AnyApplication, `
 			|
 			app 10.0.0.1:1001 elsewhere @b
 			app 10.0.0.1:1002 elsewhere`},
@@ -67,10 +68,10 @@ func TestChoiceAmongNodes(t *testing.T) {
 			channels := w.connect(t, order)
 			w.connect(t, never)
 			for i, c := range channels {
-				require.Same(t, c, w.choose("db", "app:10.0.0.1:1001", test.any), "the %d. choice", i+1)
+				require.Same(t, c, w.choose("db", "app:10.0.0.1:1001", test.reach), "the %d. choice", i+1)
 				c.Close()
 			}
-			require.Nil(t, w.choose("db", "app:10.0.0.1:1001", test.any))
+			require.Nil(t, w.choose("db", "app:10.0.0.1:1001", test.reach))
 		})
 	}
 }
@@ -99,15 +100,15 @@ func TestSamePortAtTwoNodes(t *testing.T) {
 	here := w.rm(t, "app", "10.0.0.1:1001", "db")
 	there := w.remote(t, "b", "app", "10.0.0.1:1001", "db")
 	third := w.remote(t, "c", "app", "10.0.0.1:1001", "db")
-	require.Same(t, here, w.choose("db", client, false))
+	require.Same(t, here, w.choose("db", client, txn.SameApplication))
 	again := w.remote(t, "b", "app", "10.0.0.1:1001", "db") // it has reconnected
 	there.Close()
 	here.Close()
-	require.Contains(t, []*Channel{again, third}, w.choose("db", client, false))
+	require.Contains(t, []*Channel{again, third}, w.choose("db", client, txn.SameApplication))
 	third.Close()
-	require.Same(t, again, w.choose("db", client, false))
+	require.Same(t, again, w.choose("db", client, txn.SameApplication))
 	again.Close()
-	require.Nil(t, w.choose("db", client, false))
+	require.Nil(t, w.choose("db", client, txn.SameApplication))
 	require.Empty(t, w.clients)
 	require.Empty(t, w.hosts)
 	require.Empty(t, w.resources)

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 // A service that runs, but names its database otherwise than before, is told from one that is away.
@@ -23,7 +24,7 @@ func TestARenamedResourceIsRecognized(t *testing.T) {
 		{"jdbc:mysql://127.0.0.1:3306/shop", "stock:10.0.0.1:1", ""},
 	} {
 		err := make(chan error, 1)
-		w.Send(c.resource, c.client, false, &protocol.BranchCommit{}, time.Second, func(_ protocol.Message, why error) { err <- why })
+		w.Send(c.resource, c.client, txn.SameApplication, &protocol.BranchCommit{}, time.Second, func(_ protocol.Message, why error) { err <- why })
 		why := <-err
 		require.ErrorIs(t, why, ErrNoChannel)
 		require.ErrorContains(t, why, c.serves)

@@ -294,7 +294,7 @@ type dispatcher struct {
 var errNoAnswer = errors.New("no answer in time")
 
 // Send implements coordinator.Dispatcher.
-func (d *dispatcher) Send(resourceID, _ string, _ bool, order protocol.Message,
+func (d *dispatcher) Send(resourceID, _ string, _ txn.Reach, order protocol.Message,
 	timeout time.Duration, done func(protocol.Message, error)) {
 	n, w := d.n, d.n.w
 	if n.life != d.life {

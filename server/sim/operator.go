@@ -122,7 +122,7 @@ func (o *operators) resume() (any bool) {
 }
 
 // Serves implements coordinator.Reacher.
-func (d *dispatcher) Serves(resourceID, _ string, _ bool) bool {
+func (d *dispatcher) Serves(resourceID, _ string, _ txn.Reach) bool {
 	p := d.n.w.participant(resourceID)
 	return p != nil && p.running()
 }

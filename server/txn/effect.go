@@ -43,8 +43,7 @@ type Order struct {
 	protocol.BranchCommit
 	// ClientID is the channel that registered the branch.
 	ClientID string
-	// AnyApplication: a channel of another application with the same resource may carry the phase-two request out.
-	AnyApplication bool
+	Reach    Reach
 }
 
 // Decided tells observers which way an undecided transaction went.

@@ -142,14 +142,13 @@ func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 }
 
 func order(s *storage.State, b *storage.Branch) Order {
-	m, _ := modeOf(b.Type)
 	return Order{
 		BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 			XID: s.XID, BranchID: b.ID, Type: b.Type,
 			ResourceID: b.ResourceID, ApplicationData: b.ApplicationData,
 		}},
-		ClientID:       b.ClientID,
-		AnyApplication: m.anyApplication,
+		ClientID: b.ClientID,
+		Reach:    reachOf(s, b),
 	}
 }
 
@@ -163,10 +162,10 @@ func sagaOrder(s *storage.State, branch int64) Order {
 }
 
 // Receiver reports who gets a phase-two request to a branch, in the terms of coordinator.Dispatcher.
-func Receiver(s *storage.State, b *storage.Branch) (resourceID, clientID string, anyApplication bool) {
+func Receiver(s *storage.State, b *storage.Branch) (resourceID, clientID string, reach Reach) {
 	o := order(s, b)
 	if IsSaga(s) {
 		o = sagaOrder(s, sagaBranchID)
 	}
-	return o.ResourceID, o.ClientID, o.AnyApplication
+	return o.ResourceID, o.ClientID, o.Reach
 }

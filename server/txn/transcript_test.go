@@ -264,12 +264,9 @@ func (x *transcript) printEffect(e Effect) {
 			verb = "rollback"
 		}
 		for _, o := range e.Orders {
-			anyApplication := ""
-			if o.AnyApplication {
-				anyApplication = " any application"
-			}
+			reach := map[Reach]string{AnyApplication: " any application", GoFirst: " Go first", GoOnly: " Go only"}[o.Reach]
 			x.printf("order %s of branch %d: %s %s data %.40q client %q%s\n",
-				verb, o.BranchID, o.Type, o.ResourceID, o.ApplicationData, o.ClientID, anyApplication)
+				verb, o.BranchID, o.Type, o.ResourceID, o.ApplicationData, o.ClientID, reach)
 		}
 	}
 }

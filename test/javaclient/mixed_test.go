@@ -50,6 +50,8 @@ type mixed struct {
 	goDB, plain *sql.DB
 	// resource is goDB's.
 	resource *at.Resource
+	// zoneUnknown leaves JavaZone at its default.
+	zoneUnknown bool
 }
 
 // javaZone is not the zone in which the servers and the tests run.
@@ -96,8 +98,10 @@ func (m *mixed) open(t *testing.T, cfg datasource.Config) {
 	}
 	inner, err := d.OpenConnector(m.dsn)
 	require.NoError(t, err)
-	cfg.JavaZone, err = time.LoadLocation(javaZone)
-	require.NoError(t, err)
+	if !m.zoneUnknown {
+		cfg.JavaZone, err = time.LoadLocation(javaZone)
+		require.NoError(t, err)
+	}
 	connector, err := datasource.Wrap(t.Context(), m.goApp.RM(), inner, cfg)
 	require.NoError(t, err)
 	m.goDB, m.resource = sql.OpenDB(connector), connector.(*at.Connector).Resource()

@@ -64,12 +64,12 @@ func (m *mixed) testOldColumns(t *testing.T, version string) {
 		if version == "1.4.2" && strings.HasPrefix(c.declared, "DATETIME") {
 			// This version cannot write or read the class that Connector/J since 8.0.23
 			// gives the column.
-			c.unreadable, c.strict = true, "MariaDB"
+			c.unreadable, c.by = true, goOnly
 		}
 		table := fmt.Sprintf("old%d", i)
 		m.run(t, append([]string{"CREATE TABLE " + table + " (id BIGINT PRIMARY KEY, v " + c.declared + ")"}, c.rows(table, 1)...)...)
 		before := m.dump(t, c.shown(table))
-		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before, "MariaDB") })
+		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before) })
 		t.Run(c.name+", Java's record", func(t *testing.T) { m.testOldRecord(t, c, table, before) })
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -60,7 +59,7 @@ func (m *mixed) testOnPostgreSQL(t *testing.T) {
 		t.Run("one row, two languages", m.testConflict)
 	}
 	t.Run("one row of another schema", m.testConflictOfKeys)
-	t.Run("Java rolls back what Go wrote", m.testJavaUndoesGosTypes)
+	t.Run("Java rolls back what Go wrote", m.testJavaUndoesGo)
 }
 
 // testConflictOfKeys: the lock keys of a composite key, in the key's own order,
@@ -80,41 +79,6 @@ func (m *mixed) testConflictOfKeys(t *testing.T) {
 		require.Equal(t, "Rollbacked", m.java.Must(javapeer.Command{"op": "rollback", "xid": y}).Status)
 	}
 	assert.Equal(t, []string{"1", "2"}, m.column(t, `SELECT v::text FROM other."Thing" ORDER BY k1`))
-}
-
-// testJavaUndoesGosTypes: the Go service ends with an open branch, and the Java
-// service carries the rollback out from Go's undo log.
-func (m *mixed) testJavaUndoesGosTypes(t *testing.T) {
-	all := func() string {
-		return strings.Join(m.column(t, "SELECT row_to_json(x)::text FROM typed x ORDER BY id"), "\n")
-	}
-	before, accountsBefore := all(), accounts(t, m.plain)
-	x := begin(m.java)
-	ctx := xid.NewContext(t.Context(), x)
-	for _, statement := range []string{
-		`UPDATE typed SET i2 = 1, i4 = 1, i8 = 1, num = 1, f4 = 1, f8 = 1, flag = false, ch = 'x', vc = 'x', tx = '', bin = 'x', dt = '2000-01-01', tm = '01:00', ts = now(), tstz = now(),
-		u = '00000000-0000-0000-0000-000000000001', js = '2', jb = '3', iv = '-1 hour', ip = '1.1.1.1', b8 = b'00000000', vb = b'1', o = 1, r = '[7,8)', a4 = '{}', at = '{z}', an = '{}', ab = '{}', nul = 'x' WHERE id = 1`,
-		"DELETE FROM typed WHERE id = 2", "INSERT INTO typed VALUES " + typedRow(3),
-		"UPDATE account SET money = 0", "INSERT INTO account (owner, money) VALUES ('dora', 5)",
-		"UPDATE code SET name = 'first' WHERE id = 1", // locks the unique values, too
-	} {
-		_, err := m.goDB.ExecContext(ctx, statement)
-		require.NoError(t, err, statement)
-	}
-	// The settings that row-level security depends on stand at the end of a statement's record.
-	_, err := m.plain.Exec(`UPDATE undo_log SET rollback_info = convert_to(regexp_replace(convert_from(rollback_info, 'UTF8'), '\}\]\]\}$', ',"settings":{"app.tenant":"north"}}]]}'), 'UTF8')`)
-	require.NoError(t, err)
-	for _, record := range m.column(t, "SELECT convert_from(rollback_info, 'UTF8') FROM undo_log WHERE log_status = 0") {
-		require.Contains(t, record, `,"settings":{"app.tenant":"north"}}]]}`)
-	}
-	require.NotEqual(t, before, all())
-	m.stopGo(t)
-	defer m.startGo(t, datasource.Config{})
-	m.rollBackWithoutGo(t, x)
-	assert.Equal(t, before, all())
-	assert.Equal(t, accountsBefore, accounts(t, m.plain))
-	assert.Equal(t, []string{"one"}, m.column(t, "SELECT name FROM code"))
-	m.noUndoLeft(t)
 }
 
 // changesOfTypes are statements on rows of every type.

@@ -83,7 +83,7 @@ func (m *mixed) inJava(x string, statements ...string) javapeer.Answer {
 func (m *mixed) branch(t *testing.T, x string) rm.Branch {
 	t.Helper()
 	b := rm.Branch{XID: x, ResourceID: m.resource.ID()}
-	require.NoError(t, m.plain.QueryRow("SELECT branch_id FROM undo_log WHERE xid = ? AND context NOT LIKE 'branchId=%'", x).Scan(&b.ID))
+	require.NoError(t, m.plain.QueryRow("SELECT branch_id FROM undo_log WHERE xid = '"+x+"' AND context NOT LIKE 'branchId=%'").Scan(&b.ID))
 	return b
 }
 
@@ -131,15 +131,15 @@ func (m *mixed) testColumns(t *testing.T, server string) {
 		table := fmt.Sprintf("column%d", i)
 		m.run(t, append([]string{"CREATE TABLE " + table + " (id BIGINT PRIMARY KEY, v " + c.declared + ")"}, c.rows(table, 1)...)...)
 		before := m.dump(t, c.shown(table))
-		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before, server) })
+		t.Run(c.name+", Go's record", func(t *testing.T) { m.testGoRecord(t, c, table, before) })
 		t.Run(c.name+", Java's record", func(t *testing.T) { m.testJavaRecord(t, c, table, before, captures) })
 	}
 	captures.close(t)
 }
 
 // testGoRecord: Java restores exactly what Go wrote down, also where its own
-// record would have lost it.
-func (m *mixed) testGoRecord(t *testing.T, c column, table, before, server string) {
+// record would have lost it, or leaves the record to Go.
+func (m *mixed) testGoRecord(t *testing.T, c column, table, before string) {
 	x := begin(m.java)
 	defer m.end(t, x)
 	statements := c.changes(table)
@@ -149,7 +149,7 @@ func (m *mixed) testGoRecord(t *testing.T, c column, table, before, server strin
 	require.NoError(t, m.inGo(t, x, statements...))
 	require.NotEqual(t, before, m.dump(t, c.shown(table)))
 	b := m.branch(t, x)
-	if c.strict == server {
+	if c.by == goOnly {
 		require.Equal(t, javaTriesAgain, m.undoInJava(b))
 		_, err := m.resource.Rollback(t.Context(), b)
 		require.NoError(t, err)

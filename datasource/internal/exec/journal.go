@@ -79,6 +79,7 @@ func (j *journal) record(table *schema.Table, before, after image.Image) error {
 	if d, ok := j.source.Dialect.(dialect.SessionSwitcher); ok {
 		e.Session = d.Recorded(j.path, table)
 	}
+	e.GoOnly = j.source.UndoLog.Codec().GoOnly(j.source.ResourceID, table, e)
 	j.entries, j.recent = append(j.entries, e), append(j.recent, rollback.Change{Entry: e, Table: table})
 	j.size += undo.LeastSize(e.Before) + undo.LeastSize(e.After)
 	return cmp.Or(j.checkSize(table, image.Image{}), j.source.UndoLog.CheckRestorable(table, e.Before))

@@ -32,11 +32,13 @@ func HashApplication(id string) string {
 
 type branchData struct {
 	Origin *Origin `json:"qiao-origin"`
+	// Guarded is read by ext.Guarded. undo.Entry.GoOnly keeps its promise.
+	Guarded bool `json:"qiao-guarded"`
 }
 
 // ApplicationData encodes the origin for a branch's registration.
 func (o Origin) ApplicationData() string {
-	data, _ := json.Marshal(branchData{&o}) // it has only strings
+	data, _ := json.Marshal(branchData{Origin: &o, Guarded: true}) // these types always encode
 	return string(data)
 }
 

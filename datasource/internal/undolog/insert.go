@@ -13,6 +13,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/compress"
 )
 
+// Codec returns the codec in which records are written.
+func (l *Log) Codec() undo.Codec { return l.codec }
+
 // Insert writes a record, except for the last statement, which the caller sends with COMMIT. That statement fails as
 // a duplicate if the branch has been rolled back already.
 func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record) (last dialect.Statement, err error) {
@@ -43,7 +46,11 @@ func (l *Log) Insert(ctx context.Context, s dialect.Session, record undo.Record)
 // insertParts writes the rest of a record into rows of their own, and adds their IDs to format. The IDs ascend, because
 // Java reads the rows in the order of the index. They are short, because the column context holds all of them.
 func (l *Log) insertParts(ctx context.Context, s dialect.Session, key Key, format undo.Context, parts [][]byte) (undo.Context, error) {
-	const maxFirstID, attempts = 1_000_000, 6
+	const attempts = 6
+	maxFirstID := int64(1_000_000)
+	if format.GoOnly { // as many parts must fit beside its mark
+		maxFirstID = 90_000
+	}
 	for range attempts {
 		first := 1 + rand.Int64N(maxFirstID)
 		format.Parts = make([]int64, len(parts))

@@ -1,0 +1,228 @@
+package undo
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+	"unicode"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// Java's resource manager verifies nothing that it writes, and takes a row that it does not find for undone. So it may
+// undo only what TestSpringBootUndoesOnlyWhatItRestores in test/javaclient shows it to restore. Whatever is added to
+// the lists below needs a case there.
+
+// javaUse is what Java does with a value. Each use includes those before it.
+type javaUse uint8
+
+const (
+	javaCompares javaUse = iota + 1 // with the current row
+	javaWrites
+	javaFindsBy // as a key
+)
+
+// javaType says how far Java can be trusted with a type of column.
+type javaType struct {
+	use javaUse
+	// exact narrows that to some values. It may be nil.
+	exact func(c Codec, v any) bool
+}
+
+var (
+	javaKey   = javaType{use: javaFindsBy}
+	javaValue = javaType{use: javaWrites}
+)
+
+var mysqlForJava = map[string]javaType{
+	"tinyint": javaKey, "smallint": javaKey, "mediumint": javaKey,
+	"int": javaKey, "bigint": javaKey,
+	"decimal": javaKey, "float": {javaWrites, ordinaryNumber}, "double": {javaWrites, ordinaryNumber}, "bit": javaValue,
+	"char": javaKey, "varchar": javaKey, "tinytext": javaValue, "text": javaValue, "mediumtext": javaValue, "longtext": javaValue,
+	"binary": javaValue, "varbinary": javaValue, "tinyblob": javaValue, "blob": javaValue, "mediumblob": javaValue, "longblob": javaValue,
+	"enum": javaValue, "set": javaValue, "json": {javaWrites, parsedExactly}, "geometry": javaValue, "point": javaValue,
+	"date": {javaWrites, ordinaryTime}, "time": {javaWrites, ordinaryTime}, "datetime": {javaWrites, ordinaryTime}, "year": {javaWrites, ordinaryTime},
+	// Java would write it in the time_zone of its own session, in which an hour may also occur twice.
+	"timestamp": {javaCompares, ordinaryTime},
+}
+
+var postgresForJava = map[string]javaType{
+	"int2": javaKey, "int4": javaKey, "int8": javaKey, "oid": javaValue, "numeric": {javaFindsBy, ordinaryNumber},
+	"float4": {javaWrites, ordinaryNumber}, "float8": {javaWrites, ordinaryNumber}, "bool": javaValue,
+	"bpchar": javaKey, "varchar": javaKey, "text": javaKey, "uuid": javaKey, "bytea": javaValue,
+	"json": javaValue, "jsonb": javaValue, "inet": javaValue, "varbit": javaValue, "int4range": javaValue,
+	"date": {javaWrites, ordinaryTime}, "time": {javaWrites, ordinaryTime},
+	"timestamp": {javaWrites, ordinaryTime}, "timestamptz": {javaWrites, ordinaryTime},
+}
+
+// mariaDBForJava is for MariaDB's own JDBC driver, which reads some types into other classes than MySQL's.
+var mariaDBForJava = func() map[string]javaType {
+	types := maps.Clone(mysqlForJava)
+	for _, name := range []string{"tinyint", "smallint", "enum", "set", "geometry", "point", "datetime"} {
+		delete(types, name)
+	}
+	types["bigint"] = javaType{javaFindsBy, func(_ Codec, v any) bool { return fitsJDBCType(schema.JDBCBigInt, v) }}
+	return types
+}()
+
+// GoOnly reports whether an entry of table t must be kept from Java services. The id of their resource is a JDBC URL,
+// and so names their driver.
+func (c Codec) GoOnly(resourceID string, t *schema.Table, e Entry) bool {
+	types := dialects[c.Dialect].java
+	if types == nil { // Seata does not support the database
+		return false
+	}
+	if strings.HasPrefix(resourceID, "jdbc:mariadb:") {
+		types = mariaDBForJava
+	}
+	return e.Extension != "" || len(e.Settings)+len(e.Session) > 0 || t.Policies || !plainName(t.Schema) || !plainName(t.Name) ||
+		hasSideEffects(t, e) || rowsInterfere(t, e) ||
+		!c.javaHandles(types, t, e, javaWrites) || !c.javaHandles(types, t, e, javaCompares)
+}
+
+// hasSideEffects reports whether a trigger or a foreign key acts on the statement or on its undo.
+func hasSideEffects(t *schema.Table, e Entry) bool {
+	fires := func(r schema.Trigger) bool {
+		return e.Kind == sqlparse.Update && r.Update || e.Kind != sqlparse.Update && (r.Insert || r.Delete)
+	}
+	return len(e.Shape.Cascades) > 0 || e.Kind == sqlparse.Insert && len(t.Cascades(nil)) > 0 ||
+		slices.ContainsFunc(t.Triggers, fires) || slices.ContainsFunc(t.Columns, func(c schema.Column) bool { return c.Stamped })
+}
+
+// rowsInterfere reports whether the rows cannot be handled one by one. Java keeps their order, and repeats a rollback
+// that violates a constraint without end. It also tells rows apart by their keys joined with "_".
+func rowsInterfere(t *schema.Table, e Entry) bool {
+	rows := e.Before.Rows
+	if e.Kind == sqlparse.Insert {
+		rows = e.After.Rows
+	}
+	if len(rows) < 2 {
+		return false
+	}
+	ambiguous := func(row image.Row) bool {
+		return slices.ContainsFunc(row, func(f image.Field) bool {
+			text, _ := f.Value.(string)
+			return f.Key && strings.Contains(text, "_")
+		})
+	}
+	return slices.ContainsFunc(t.References, func(k schema.Reference) bool { return k.Table == t.Name }) ||
+		e.Kind == sqlparse.Update && slices.ContainsFunc(e.Assigned(), t.IsUnique) ||
+		len(t.PrimaryKey) > 1 && slices.ContainsFunc(rows, ambiguous)
+}
+
+// javaHandles checks the values that Java writes, or those that it compares. All rows of an image have the same columns.
+func (c Codec) javaHandles(types map[string]javaType, t *schema.Table, e Entry, use javaUse) bool {
+	img, inserts := e.After, e.Kind == sqlparse.Delete
+	if use == javaWrites {
+		img = e.Before
+	}
+	if len(img.Rows) == 0 {
+		return true
+	}
+	for i, f := range img.Rows[0] {
+		column, _ := t.Column(f.Name)
+		known, use := types[typeName(column)], use
+		if f.Key {
+			use = javaFindsBy
+		}
+		if known.use < use || column.JDBCType == schema.JDBCDistinct || column.Hidden || column.Generated || inserts && column.Identity || !plainName(f.Name) {
+			return false
+		}
+		for _, row := range img.Rows {
+			v := row[i].Value
+			regenerated := inserts && column.AutoIncrement && dialects[c.Dialect].generatesForZero && isZero(v)
+			if regenerated || v != nil && (f.Key && !fitsJDBCType(f.Type, v) || known.exact != nil && !known.exact(c, v)) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// typeName is the type of a column without its size and attributes.
+func typeName(c schema.Column) string {
+	if end := strings.IndexAny(c.DatabaseType, "( "); end >= 0 {
+		return c.DatabaseType[:end]
+	}
+	return c.DatabaseType
+}
+
+// plainName reports whether a name has only letters, digits and underscores: Java does not quote for other characters.
+func plainName(name string) bool {
+	return !strings.ContainsFunc(name, func(r rune) bool { return r != '_' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
+}
+
+func isZero(v any) bool {
+	switch v {
+	case int32(0), int64(0), uint64(0), float32(0), float64(0), false:
+		return true
+	}
+	return false
+}
+
+// fitsJDBCType reports whether a key survives the conversion to its column's JDBC type, which is signed, and a boolean
+// for TINYINT(1).
+func fitsJDBCType(jdbcType int, v any) bool {
+	switch v := v.(type) {
+	case int64:
+		return jdbcType == schema.JDBCBigInt || v <= math.MaxInt32
+	case uint64:
+		return v <= math.MaxInt64
+	}
+	return jdbcType != schema.JDBCBit
+}
+
+// ordinaryNumber rules out NaN, the infinities and negative zero.
+func ordinaryNumber(_ Codec, v any) bool {
+	f, _ := v.(float64)
+	if narrow, ok := v.(float32); ok {
+		f = float64(narrow)
+	}
+	return !math.IsNaN(f) && !math.IsInf(f, 0) && (f != 0 || !math.Signbit(f))
+}
+
+// parsedExactly reports whether MySQL reads all numbers of a JSON document back from its text.
+func parsedExactly(_ Codec, v any) bool {
+	text, ok := v.(string)
+	return ok && documentMark(text) == plainDocument
+}
+
+// ordinaryTime reports whether Java's classes hold a date or time exactly. Most of them count from a moment in the
+// JVM's zone, which is known only if the user has stated it.
+func ordinaryTime(c Codec, v any) bool {
+	var text string
+	switch v := v.(type) {
+	case image.Time:
+		return isTimeOfDay(string(v))
+	case image.Year:
+		return c.Zone != nil && v >= firstAgreed
+	case image.Instant:
+		c.Zone, text = time.UTC, string(v)
+	case image.Date:
+		text = string(v) + " 00:00:00"
+	case image.DateTime:
+		text = string(v)
+	case image.Timestamp:
+		text = string(v)
+	case image.Moment:
+		text = string(v.Local)
+	}
+	if c.Zone == nil {
+		return false
+	}
+	t, ok := c.moment(text)
+	_, before := t.Add(-clockChange).Zone()
+	_, after := t.Add(clockChange).Zone()
+	return ok && t.Year() >= firstAgreed && before == after
+}
+
+const (
+	// firstAgreed is the year from which on the zone databases of Go and Java are meant to agree.
+	firstAgreed = 1970
+	// clockChange bounds the step of daylight saving, around which a local time may be ambiguous.
+	clockChange = 2 * time.Hour
+)
