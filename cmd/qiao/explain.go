@@ -78,7 +78,7 @@ func explainFor(ctx context.Context, target string, cfg datasource.Config, query
 			return at.Explanation{}, fmt.Errorf("--target: %w", err)
 		}
 		if !c.RM().(rm.LockSharer).SharesLocks(ctx) {
-			cfg.Counters, notes = "", []string{"the coordinator at " + target + " cannot share locks, so those of counters are exclusive"}
+			notes = []string{"the coordinator at " + target + " cannot share locks, so those of counters are exclusive"}
 		}
 		_ = c.Close(ctx) // it has no work to finish
 	}

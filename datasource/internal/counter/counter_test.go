@@ -79,6 +79,49 @@ func TestDebitsAndOtherAccessExcludeEachOther(t *testing.T) {
 	})
 }
 
+// mayDebit reports whether another order gets row 1.
+func (s *shop) mayDebit() bool {
+	o := s.begin()
+	defer o.rollback()
+	_, err := s.db.ExecContext(o.ctx, stamped)
+	if err != nil {
+		require.ErrorIs(s, err, tm.ErrLockConflict)
+	}
+	return err == nil
+}
+
+// keepsRestocks checks that the rollback of a debit keeps what a plain connection has added.
+func (s *shop) keepsRestocks() {
+	for _, amount := range []int{1, 50} {
+		s.outside("UPDATE stock SET n = 10")
+		o := s.begin().inTx("UPDATE stock SET n = n - 1 WHERE id = 1")
+		s.outside(fmt.Sprint("UPDATE stock SET n = n + ", amount))
+		o.rollback()
+		require.Equal(s, fmt.Sprint(10+amount), s.stock("n"))
+	}
+}
+
+func TestALockingReadEndsTheSharingOfItsRow(t *testing.T) {
+	const read, other = "SELECT n FROM stock WHERE id = 1 FOR UPDATE", "SELECT n FROM stock WHERE id = 2 FOR UPDATE"
+	onEachDatabase(t, func(s *shop) {
+		s.cfg.LockWait = time.Millisecond
+		s.open(s.client.RM())
+		s.outside("INSERT INTO stock (id, n) VALUES (2, 5)")
+		check := func(o order, shares bool) {
+			s.Helper()
+			assert.Equal(s, shares, s.mayDebit())
+			o.rollback()
+			require.Equal(s, "15", s.value("SELECT SUM(n) FROM stock"))
+		}
+		check(s.begin().inTx(read, stamped), false)
+		check(s.begin().inTx(stamped, read), false)
+		check(s.begin().exec(stamped).exec(read), false)
+		check(s.begin().exec(stamped).inTx(read, "UPDATE stock SET n = 0 WHERE id = 2"), false)
+		check(s.begin().inTx(other, stamped), true)
+		check(s.begin().exec("UPDATE stock SET n = n - 1 WHERE id = 2").inTx(read), true)
+	})
+}
+
 func TestOneTransactionDebitsAndWrites(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
 		const write = "UPDATE stock SET n = n * 2, note = 'x' WHERE id = 1"
@@ -168,12 +211,10 @@ func TestAnUndoThatCannotAddStopsForAnOperator(t *testing.T) {
 	})
 }
 
-func TestWithoutSharedLocksRecordsAreOrdinary(t *testing.T) {
+func TestWithoutSharedLocksTheUndoStillAdds(t *testing.T) {
 	s := newShop(t, "sqlite", sqliteFile(t))
 	s.open(struct{ rm.Coordinator }{s.client.RM()})
-	o := s.begin().exec(stamped)
-	require.False(t, o.debited())
-	o.rollback()
+	s.keepsRestocks()
 
 	s.cfg.Counters = "stock.n account.balance"
 	_, err := datasource.Open(t.Context(), s.client.RM(), s.cfg)
@@ -235,10 +276,14 @@ func TestADebitThatWaitsForARollbackEndsTheSharing(t *testing.T) {
 	require.ErrorIs(t, <-failed, tm.ErrLockConflict)
 	second.rollback()
 
-	third := s.begin().inTx(stamped, pay)
-	assert.False(t, third.debited())
-	third.rollback()
 	assert.Equal(t, "10", s.stock("n"))
+	s.keepsRestocks()
+
+	third := s.begin().inTx(stamped, pay)
+	s.cfg.LockWait = time.Millisecond
+	s.open(s.client.RM())
+	assert.False(t, s.mayDebit())
+	third.rollback()
 }
 
 // A rollback that waits for a counter must not hold the lock of a later table: a writer that has the counter may be

@@ -26,18 +26,18 @@ func (j *journal) lockKey() lockKey { return keyOf(j.shared.String(), j.locks.St
 
 // lockKey names rows in the mode that the statement is expected to need.
 func (s *step) lockKey(rows *image.Locks) lockKey {
-	if s.journal.debits {
+	if s.journal.shares {
 		return keyOf(rows.String(), "")
 	}
 	return keyOf("", rows.String())
 }
 
-// isDebit reports whether the statement runs as a debit. Without shared locks that would gain nothing, and only keep
-// other SDKs from undoing it.
-func (s *step) isDebit(ctx context.Context) bool {
-	if ok, _ := s.Debit(); !ok || !s.tx.implicit && time.Now().UnixNano() < s.journal.source.exclusiveUntil.Load() {
-		return false
-	}
+// mayShare reports whether a debit takes shared locks. It is undone by its amount under either kind.
+func (s *step) mayShare(ctx context.Context) bool {
+	return (s.tx.implicit || time.Now().UnixNano() >= s.journal.source.exclusiveUntil.Load()) && s.coordinatorShares(ctx)
+}
+
+func (s *step) coordinatorShares(ctx context.Context) bool {
 	c := s.journal.source.Optional.Sharer
 	return c != nil && c.SharesLocks(ctx)
 }

@@ -26,9 +26,12 @@ type journal struct {
 	source  *Source
 	xid     string
 	entries []undo.Entry
-	// locks are exclusive. shared are those of debits, and debits means that the current statement is planned as one.
+	// locks are exclusive, and shared are those of debits.
 	locks, shared image.Locks
-	debits        bool
+	// debits means that the current statement is planned as a debit, and shares that it may take shared locks.
+	debits, shares bool
+	// counterRows says how the transaction has used rows with counters.
+	counterRows map[string]counterUse
 	// unimaged means that locks has changed rows without an entry.
 	unimaged bool
 	// recent are the entries of the current statement.
@@ -68,7 +71,7 @@ func (j *journal) record(table *schema.Table, before, after image.Image) error {
 	case len(table.PrimaryKey) == 0: // its undo sends whole rows
 		err = cmp.Or(j.locks.AddKeyless(table, after, j.xid), j.source.UndoLog.CheckRestorable(table, after))
 	case j.debits && kind == sqlparse.Update && counter.Mark(table, &e):
-		err = j.shared.Add(table, locked)
+		err = j.lockDebit(table, locked)
 	default:
 		err = cmp.Or(j.locks.Add(table, locked), j.locks.AddUnique(table, before, after))
 	}

@@ -25,6 +25,9 @@ func lockingRead(ctx context.Context, s *step) (Result, error) {
 	if err == nil && !locks.Empty() {
 		err = s.tx.locker.awaitFree(ctx, locks.String())
 	}
+	for i := 0; i < len(locked) && err == nil; i++ {
+		err = s.protectRead(ctx, s.Targets[i].Table, locked[i])
+	}
 	return out.Result, err
 }
 

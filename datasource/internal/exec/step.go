@@ -58,7 +58,8 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 			return result, err
 		}
 	}
-	s.journal.debits = s.isDebit(ctx)
+	s.journal.debits, _ = s.Debit()
+	s.journal.shares = s.journal.debits && s.mayShare(ctx)
 	writes := s.Strategy != plan.Direct && plan.Writes(s.Statement)
 	if writes && s.Strategy != plan.CheckThenRun {
 		if err := s.prepareUndo(ctx); err != nil {

@@ -1,0 +1,106 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/undo"
+)
+
+// A transaction that has changed a row may rely on its locking read of that row until it ends. So a row that is both
+// debited and read with a lock is not shared.
+
+// counterUse is a set of ways in which a local transaction has used a row.
+type counterUse uint8
+
+const (
+	debited counterUse = 1 << iota
+	readLocked
+)
+
+func rowID(t *schema.Table, row image.Row) string {
+	id := cmp.Or(t.Root, t.FullName())
+	key, _ := row.Key(t) // its lock reports a missing one
+	for _, f := range key {
+		id += strconv.Quote(image.KeyText(f.Value))
+	}
+	return id
+}
+
+// useCounters records a use of rows, and locks those exclusively that have had both.
+func (j *journal) useCounters(t *schema.Table, rows image.Image, use counterUse) error {
+	if j.counterRows == nil {
+		j.counterRows = map[string]counterUse{}
+	}
+	var both image.Image
+	for _, row := range rows.Rows {
+		id := rowID(t, row)
+		if j.counterRows[id] |= use; j.counterRows[id] == debited|readLocked {
+			both.Rows = append(both.Rows, row)
+		}
+	}
+	return j.locks.Add(t, both)
+}
+
+func (j *journal) lockDebit(t *schema.Table, rows image.Image) error {
+	if !j.shares {
+		return j.locks.Add(t, rows)
+	}
+	return cmp.Or(j.shared.Add(t, rows), j.useCounters(t, rows, debited))
+}
+
+// protectRead ends the sharing of the rows of a locking read.
+func (s *step) protectRead(ctx context.Context, t *schema.Table, rows image.Image) error {
+	if len(t.Counters) == 0 || t.Unshared != "" || len(rows.Rows) == 0 || s.LocksOnly || s.tx.scope.XID == "" {
+		return nil
+	}
+	if err := s.journal.useCounters(t, rows, readLocked); err != nil || !s.coordinatorShares(ctx) {
+		return err
+	}
+	rows, err := s.debitedEarlier(ctx, t, rows)
+	if err != nil {
+		return fmt.Errorf("table %s: look for earlier debits of the locked rows: %w", t.Name, err)
+	}
+	locks := s.journal.source.EmptyLocks
+	if err := locks.Add(t, rows); err != nil || locks.Empty() {
+		return err
+	}
+	// The locks get a branch of their own, without an undo record, since this local transaction need not become one.
+	l := &s.tx.locker
+	if _, err = l.register(ctx, keyOf("", locks.String())); !canWait(err) {
+		l.release()
+		l.key = ""
+	}
+	return err
+}
+
+// debitedEarlier returns those of the rows that other branches, in whichever process, may have debited.
+func (s *step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.Image) (image.Image, error) {
+	if _, ok := s.dialect.(dialect.SessionSwitcher); ok {
+		if path, err := s.dialect.SearchPath(ctx, s.session); err != nil || path != "" { // this session may not see undo_log
+			return rows, err
+		}
+	}
+	records, complete, err := s.journal.source.UndoLog.Remaining(ctx, s.session, s.tx.scope.XID)
+	if err != nil || !complete {
+		return rows, err
+	}
+	debits := map[string]bool{}
+	for _, r := range records {
+		for _, e := range r.Entries {
+			if e.Extension == undo.Debit && (e.After.Table == t.FullName() || t.Partitioned || t.Root != "") {
+				for _, row := range e.After.Rows {
+					debits[rowID(t, row)] = true
+				}
+			}
+		}
+	}
+	rows.Rows = slices.DeleteFunc(slices.Clone(rows.Rows), func(row image.Row) bool { return !debits[rowID(t, row)] })
+	return rows, nil
+}
