@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
-	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -22,7 +22,7 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 		report = c.Examine(ctx, state)
 	}
 	connected := func(b *storage.Branch) bool { return s.connected(state, b) }
-	a := coordinator.Advise(state, time.Now().UnixMilli(), connected, report)
+	a := advice.Advise(state, time.Now().UnixMilli(), connected, report)
 	d.Actions, d.Advice, d.InFlight, d.Awaits = a.Actions, a.Note, a.InFlight, report.Awaits
 	if d.Awaits != "" && len(d.Sagas) > 0 {
 		markPassed(d.Sagas[len(d.Sagas)-1].States)
@@ -38,7 +38,7 @@ const maxArguments = 256 << 10
 
 func addArguments(state *storage.State, d *operator.Details) {
 	for i, size := 0, 0; i < len(d.Parts) && size < maxArguments; i++ {
-		d.Parts[i].Argument = coordinator.Argument(&state.Branches[i])
+		d.Parts[i].Argument = advice.Argument(&state.Branches[i])
 		size += len(d.Parts[i].Argument)
 	}
 }

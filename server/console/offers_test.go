@@ -12,7 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -30,9 +30,9 @@ func consequences(t *testing.T) string {
 	add := func(s *storage.State) {
 		for _, connected := range []bool{false, true} {
 			for _, report := range reports {
-				advice := coordinator.Advise(s, 0, func(*storage.Branch) bool { return connected }, report)
-				said, _, _ := strings.Cut(advice.Note, "\n")
-				for _, offer := range advice.Actions {
+				given := advice.Advise(s, 0, func(*storage.Branch) bool { return connected }, report)
+				said, _, _ := strings.Cut(given.Note, "\n")
+				for _, offer := range given.Actions {
 					said += " " + offer.Consequence
 				}
 				for sentence := range strings.SplitAfterSeq(said, ". ") {
@@ -51,6 +51,11 @@ func consequences(t *testing.T) string {
 				})
 			}
 		}
+		add(&storage.State{
+			XID: "127.0.0.1:8091:1", Revision: 2,
+			Global:   storage.Global{ID: 1, Status: status, Evidence: "branch 2 at 2026-01-02T03:04:05Z: no answer"},
+			Branches: []storage.Branch{{ID: 2, Type: protocol.TypeTCC, Status: protocol.BranchRegistered, ClientID: protocol.HTTPClientID("shop")}},
+		})
 		for _, step := range []protocol.BranchStatus{protocol.BranchPhaseOneFailed, protocol.BranchPhaseTwoRollbackFailedRetryable} {
 			add(&storage.State{
 				XID: "127.0.0.1:8091:1", Revision: 2, Global: storage.Global{ID: 1, Status: status},

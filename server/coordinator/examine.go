@@ -18,9 +18,9 @@ type Inquirer interface {
 	Inquire(q inquiry.Request, clientID string) inquiry.Report
 }
 
-// Examine finds out for Advise whether a call for the transaction is in flight, and where a saga stands.
+// Examine finds out for advice.Advise whether a call for the transaction is in flight, and where a saga stands.
 func (c *Coordinator) Examine(ctx context.Context, s *storage.State) inquiry.Report {
-	b := blocking(s)
+	b := txn.Blocking(s)
 	switch {
 	case b == nil:
 		return inquiry.Report{}
@@ -87,18 +87,4 @@ func (c *Coordinator) othersMayAwaitAnswers(ctx context.Context, s *storage.Stat
 	return err != nil || slices.ContainsFunc(records, func(r operator.Record) bool {
 		return r.Kind == operator.Stop && c.nowMillis()-r.At.UnixMilli() < c.cfg.Current.Load().AnswerMillis
 	})
-}
-
-// blocking returns the branch that an operator has to deal with first, or nil. There is only one at a time, because
-// resolving it resumes the retries of the others. A saga is represented by a branch that stands for all its steps.
-func blocking(s *storage.State) *storage.Branch {
-	if txn.IsSaga(s) && !s.Finished() {
-		return &storage.Branch{ID: protocol.WholeSaga, Type: protocol.TypeSaga}
-	}
-	for _, p := range txn.Problems(s) {
-		if b := s.Branch(p.Branch); b != nil {
-			return b
-		}
-	}
-	return nil
 }

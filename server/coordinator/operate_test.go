@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -210,8 +211,8 @@ func TestAResolutionThatNeedsTheService(t *testing.T) {
 			remedy := requireRefused(t, operator.CodeRefused, b.operate(x, operator.Action{Kind: operator.Resolve, Branch: id})).Remedy
 			s := b.load(x)
 			for _, connected := range []bool{false, true} {
-				advice := Advise(&s, b.c.nowMillis(), func(*storage.Branch) bool { return connected }, inquiry.Report{})
-				offered := slices.ContainsFunc(advice.Actions, func(o operator.Offer) bool {
+				given := advice.Advise(&s, b.c.nowMillis(), func(*storage.Branch) bool { return connected }, inquiry.Report{})
+				offered := slices.ContainsFunc(given.Actions, func(o operator.Offer) bool {
 					return o.Kind == operator.Resolve
 				})
 				require.False(t, offered, "it cannot help")

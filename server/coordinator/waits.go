@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
@@ -173,7 +174,7 @@ func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger
 			if of.alarm.Ring(now) {
 				logger.Warn("decided transactions wait for a resource manager", "resource", shown, "transactions", len(of.xids),
 					"since", lasts, "xid", of.xid, "client", of.client, "reason", strings.ReplaceAll(of.reason, resource, shown),
-					"see", "qiao tx show "+of.xid, "business_key", of.key)
+					"see", advice.Show(of.xid), "business_key", of.key)
 			}
 		case of.alarm.End():
 			logger.Info("no transaction waits for the resource manager any more", "resource", shown, "after", lasts)
@@ -183,3 +184,6 @@ func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger
 	}
 	w.any.Store(len(w.resources) > 0)
 }
+
+// maxReason bounds the reason that is kept for a wait.
+const maxReason = 2000

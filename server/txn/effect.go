@@ -21,7 +21,18 @@ type Refusal struct {
 	Message string
 	// Remedy tells an operator what to do instead.
 	Remedy string
+	// Obstacle, if set, is one that a command for operators can remove.
+	Obstacle Obstacle
 }
+
+// Obstacle is what keeps an operator from resolving a branch.
+type Obstacle string
+
+// The obstacles.
+const (
+	RetriesRunning Obstacle = "the retries are running"
+	OtherStepFails Obstacle = "another step fails"
+)
 
 func (r *Refusal) Error() string { return r.Message }
 

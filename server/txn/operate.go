@@ -177,13 +177,24 @@ var (
 			"transaction %s has no branch %d: it is done, or never was", st.s.XID, st.event.(Operate).Branch)
 	}}
 	refuseUnfit = action{effect: true, name: "refuse, naming what is possible instead", run: func(st *step) {
+		var obstacle Obstacle
 		why, remedy := st.refusalReason()
-		st.refuseOperator(protocol.ExceptionGlobalTransactionStatusInvalid, remedy, "transaction %s %s", st.s.XID, why)
+		if b := st.resolved(); b != nil && !verifiedByService(st.s, b) && !HasFence(b) && !Parked(st.s) {
+			obstacle = RetriesRunning
+		}
+		st.refuseAt(obstacle, remedy, "transaction "+st.s.XID+" "+why)
 	}}
 )
 
 func (st *step) refuseOperator(code protocol.ExceptionCode, remedy, format string, args ...any) {
 	st.emit(Reply{Status: Status(st.s), Refused: &Refusal{Code: code, Message: fmt.Sprintf(format, args...), Remedy: remedy}})
+}
+
+// refuseAt refuses an action that does not fit the transaction's state.
+func (st *step) refuseAt(obstacle Obstacle, remedy, message string) {
+	st.emit(Reply{Status: Status(st.s), Refused: &Refusal{
+		Code: protocol.ExceptionGlobalTransactionStatusInvalid, Message: message, Remedy: remedy, Obstacle: obstacle,
+	}})
 }
 
 // refusalReason says why the transaction cannot be treated as the operator asks, and what to do instead.
@@ -218,21 +229,25 @@ func (st *step) unresolvable() (why, remedy string) {
 		return fmt.Sprintf("has other branches that come before branch %d", b.ID), "resolve the branch that was registered last first"
 	}
 	why = fmt.Sprintf("may have a process that still carries out an order to branch %d, and so undoes your repair", b.ID)
-	if statement := FenceStatement(st.s, b); statement != "" {
+	if HasFence(b) {
 		return why, "tell the service by its fence, then let the retries go on; " +
-			"the work is yours only if this changes a row: " + statement
+			"the work is yours only if this changes a row: " + FenceStatement(st.s, b)
 	}
-	remedy = "wait until its call has ended"
-	if !Parked(st.s) {
-		remedy = "stop the retries at once (qiao tx stop); qiao tx show then says how to go on"
+	if Parked(st.s) {
+		remedy = "wait until its call has ended; or, "
 	}
-	return why, remedy + "; or, with all nodes of the coordinator running, stop all processes that serve " +
+	return why, remedy + "with all nodes of the coordinator running, stop all processes that serve " +
 		protocol.HideCredentials(b.ResourceID) + ", and resolve the branch before they start again"
+}
+
+// HasFence reports whether a branch is known to have a fence. A participant over HTTP should have one, but does not say.
+func HasFence(b *storage.Branch) bool {
+	return !protocol.IsHTTPClient(b.ClientID) && strings.Contains(b.ApplicationData, fenced)
 }
 
 // FenceStatement returns the SQL that ends a tried branch in its fence as decided, or "" if it has no fence.
 func FenceStatement(s *storage.State, b *storage.Branch) string {
-	if !strings.Contains(b.ApplicationData, fenced) {
+	if !HasFence(b) && !protocol.IsHTTPClient(b.ClientID) {
 		return ""
 	}
 	end := fenceRolledBack

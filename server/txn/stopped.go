@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"fmt"
+
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -56,8 +58,8 @@ var (
 		g.Status, g.Attempts = protocol.StatusRollbackFailed, min(g.Attempts, ^g.Attempts)
 	}}
 	refuseStep = action{effect: true, name: "refuse: the step does not fail", run: func(st *step) {
-		st.refuseOperator(protocol.ExceptionGlobalTransactionStatusInvalid, "qiao tx show names the step that fails",
-			"branch %d of saga %s is not a step that fails", st.event.(Operate).Branch, st.s.XID)
+		st.refuseAt(OtherStepFails, "resolve the step that fails",
+			fmt.Sprintf("branch %d of saga %s is not a step that fails", st.event.(Operate).Branch, st.s.XID))
 	}}
 )
 
@@ -67,4 +69,18 @@ func stepPending(b *storage.Branch, forward bool) bool {
 		return b.Status == protocol.BranchRegistered || b.Status == protocol.BranchPhaseOneFailed
 	}
 	return b.Status != protocol.BranchPhaseTwoRollbacked
+}
+
+// Blocking returns the branch that an operator has to deal with first, or nil. There is only one at a time, because
+// resolving it resumes the retries of the others. A saga is represented by a branch that stands for all its steps.
+func Blocking(s *storage.State) *storage.Branch {
+	if IsSaga(s) && !s.Finished() {
+		return &storage.Branch{ID: protocol.WholeSaga, Type: protocol.TypeSaga}
+	}
+	for _, p := range Problems(s) {
+		if b := s.Branch(p.Branch); b != nil {
+			return b
+		}
+	}
+	return nil
 }

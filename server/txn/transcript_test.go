@@ -236,6 +236,9 @@ func (x *transcript) printEffect(e Effect) {
 		switch {
 		case e.Refused != nil:
 			x.printf("refuse %s: %s\n", e.Refused.Code, e.Refused.Message)
+			if e.Refused.Obstacle != "" {
+				x.printf("  obstacle: %s\n", e.Refused.Obstacle)
+			}
 			if e.Refused.Remedy != "" {
 				x.printf("  instead: %s\n", e.Refused.Remedy)
 			}

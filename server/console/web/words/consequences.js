@@ -80,6 +80,14 @@ export const consequences = {
     "否则该分支已经结束，或从未执行 try：请核对服务的数据是否与决议一致。",
   "If the cause cannot be removed, do the following first.":
     "如果无法排除原因，请先执行以下操作。",
+  "First check in the service's data that the branch's try or call took effect: if it did not, do no work by hand.":
+    "请先在服务的数据中确认该分支的 try 或调用已经生效：如果没有生效，请勿手工处理。",
+  "If the service has a fence table, run the statement in its database.":
+    "如果服务有 fence 表，请在它的数据库中执行该语句。",
+  "Without a fence table, do the following instead.":
+    "如果没有 fence 表，请改为执行以下操作。",
+  "First check that the step took effect: if it did not, only resolve it.":
+    "请先确认该步骤已经生效：如果没有生效，只需将其标记为已人工修复。",
   "Then resolve the branch.":
     "然后将分支标记为已人工修复。",
   "Make sure that the service's processes have ended, and are not just cut off.":

@@ -1,4 +1,4 @@
-package coordinator
+package advice
 
 import (
 	"fmt"
@@ -60,7 +60,8 @@ func (a *adviser) manualStep(saga *storage.Branch) {
 	case a.s.Branch(id) == nil || step.Undo == txn.Commits(a.s):
 		a.Note = "The saga has no step that can be resolved by hand."
 	case step.Undo:
-		a.resolve(id, work, "Undo the step by hand, then resolve it. "+nested+checkFirst+"The saga undoes the steps before it.")
+		a.resolve(id, work, "First check that the step took effect: if it did not, only resolve it. "+
+			"Undo the step by hand, then resolve it. "+nested+checkFirst+"The saga undoes the steps before it.")
 	default:
 		a.resolve(id, work, "Do the step by hand, then resolve it. "+nested+checkFirst+"The saga goes on after it.")
 	}
@@ -69,10 +70,13 @@ func (a *adviser) manualStep(saga *storage.Branch) {
 // manualAction is for TCC and for compensable calls.
 func (a *adviser) manualAction(b *storage.Branch) {
 	const (
-		ends    = "The branch counts as done, and its service gets no further request for it."
-		byFence = "Run the statement in the service's database. Only if it changes a row, do the call's work by hand. " +
+		ends      = "The branch counts as done, and its service gets no further request for it."
+		ifChanged = "Only if it changes a row, do the call's work by hand. " +
 			"Otherwise the branch has ended, or was never tried: compare the service's data with the decision. "
-		stopAll = "If the cause cannot be removed, stop all processes that serve the branch, and look again."
+		byFence = "Run the statement in the service's database. " + ifChanged
+		// A branch is registered before its try, which may never have run.
+		wasTried = "First check in the service's data that the branch's try or call took effect: if it did not, do no work by hand. "
+		stopAll  = "If the cause cannot be removed, stop all processes that serve the branch, and look again."
 	)
 	call := "cancel"
 	if txn.Commits(a.s) {
@@ -85,13 +89,16 @@ func (a *adviser) manualAction(b *storage.Branch) {
 		IdempotencyKey: fmt.Sprintf("xid %s, branch %d", a.s.XID, b.ID),
 		Input:          Argument(b), Statement: txn.FenceStatement(a.s, b),
 	}
-	how := "Do the call's work by hand, then resolve the branch. " + checkFirst
-	if work.Statement != "" {
+	how := wasTried + "Do the call's work by hand, then resolve the branch. " + checkFirst
+	if txn.HasFence(b) {
 		how = byFence + "Then resolve the branch. "
+	} else if work.Statement != "" {
+		how = "If the service has a fence table, run the statement in its database. " + ifChanged +
+			"Then resolve the branch. Without a fence table, do the following instead. " + how
 	}
 	unanswered := a.hasProblem(b, func(p txn.Problem) bool { return p.Status == protocol.BranchUnknown })
 	switch {
-	case a.report.Error != "" && work.Statement != "" && len(a.Actions) > 0:
+	case a.report.Error != "" && txn.HasFence(b) && len(a.Actions) > 0:
 		// The statement waits for a call in flight, and keeps later ones out. The service then ends the branch itself.
 		retry := &a.Actions[0]
 		retry.Consequence += " If the cause cannot be removed, do the following first. " + strings.TrimSpace(byFence)

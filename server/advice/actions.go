@@ -1,4 +1,4 @@
-package coordinator
+package advice
 
 import (
 	"fmt"
@@ -28,10 +28,10 @@ type adviser struct {
 }
 
 // Advise lists the actions that can succeed at now, in Unix milliseconds. connected reports whether a client is
-// connected that would get a phase-two request to a branch. report is the result of Examine.
+// connected that would get a phase-two request to a branch. report is the result of Coordinator.Examine.
 func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report inquiry.Report) Advice {
 	a := adviser{Advice{Actions: []operator.Offer{}}, s, now, connected, report}
-	b := blocking(s)
+	b := txn.Blocking(s)
 	for _, kind := range []operator.Kind{operator.Retry, operator.Resume, operator.Stop, operator.Rollback} {
 		if possible(s, now, txn.Operate{Ask: asks[kind]}) && !a.futile(kind, b) {
 			a.Actions = append(a.Actions, operator.Offer{
@@ -56,15 +56,6 @@ func (a *adviser) futile(kind operator.Kind, b *storage.Branch) bool {
 		return true
 	}
 	return b != nil && !txn.Parked(a.s) && !a.connected(b) // it gets its request as soon as it connects
-}
-
-// stepFails reports whether a branch is a step of a saga that has not been done, or undone, as decided.
-func stepFails(s *storage.State, b *storage.Branch) bool {
-	failed := protocol.BranchPhaseTwoRollbackFailedRetryable
-	if txn.Commits(s) {
-		failed = protocol.BranchPhaseOneFailed
-	}
-	return b.Type == protocol.TypeSaga && b.Status == failed
 }
 
 // possible asks the machine itself.

@@ -1,0 +1,54 @@
+package advice
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/txn"
+)
+
+var asks = map[operator.Kind]txn.Ask{
+	operator.Retry: txn.AskRetry, operator.Stop: txn.AskStop, operator.Resume: txn.AskResume,
+	operator.Rollback: txn.AskRollback, operator.Resolve: txn.AskResolve,
+}
+
+// AskOf returns the state machine's name for an action.
+func AskOf(kind operator.Kind) txn.Ask { return asks[kind] }
+
+// These cap what a person may write, in bytes.
+const (
+	maxReason = 2000
+	maxWho    = 200
+	maxResult = 8000
+)
+
+// Check trims the texts of an action, and says how to correct it if it is malformed.
+func Check(x string, a *operator.Action) error {
+	bad := func(remedy, message string) error {
+		return &operator.Error{Code: operator.CodeBadRequest, Message: message, Remedy: remedy}
+	}
+	a.Reason, a.Who = strings.TrimSpace(a.Reason), strings.TrimSpace(a.Who)
+	_, _, err := xid.Parse(x)
+	switch {
+	case err != nil:
+		return bad("an XID has the form host:port:number, as in the services' logs; qiao tx show finds it by a business key", err.Error())
+	case asks[a.Kind] == 0:
+		return bad("use retry, stop, resume, rollback or resolve", fmt.Sprintf("there is no action %.80q", a.Kind))
+	case a.Reason == "":
+		return bad("say why: others will read it", "the reason is missing")
+	case len(a.Reason) > maxReason || len(a.Who) > maxWho:
+		return bad(fmt.Sprintf("at most %d and %d bytes are kept", maxReason, maxWho), "the reason or the name is too long")
+	case (a.Kind == operator.Resolve) != (a.Branch != 0):
+		return bad("name the branch for resolve, and for nothing else", "the action and the branch do not fit together")
+	case a.Result != "" && a.Kind != operator.Resolve:
+		return bad("leave the result out", "only resolve takes a result")
+	case len(a.Result) > maxResult:
+		return bad(fmt.Sprintf("at most %d bytes are allowed", maxResult), "the result is too long")
+	case a.Result != "" && !json.Valid([]byte(a.Result)):
+		return bad(`write it as qiao tx show describes it; a string needs its quotes, as in '"ch_17"'`, "the result is not JSON")
+	}
+	return nil
+}

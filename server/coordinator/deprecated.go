@@ -1,0 +1,24 @@
+package coordinator
+
+import (
+	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/server/advice"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// Advice is what an operator can do with a transaction.
+//
+// Deprecated: Use advice.Advice.
+type Advice = advice.Advice
+
+// Advise lists the actions that can succeed.
+//
+// Deprecated: Use advice.Advise.
+func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report inquiry.Report) Advice {
+	return advice.Advise(s, now, connected, report)
+}
+
+// Argument returns what phase two of a branch gets.
+//
+// Deprecated: Use advice.Argument.
+func Argument(b *storage.Branch) string { return advice.Argument(b) }
