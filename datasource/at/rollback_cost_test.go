@@ -116,7 +116,7 @@ func TestPostgresKeepsNoPlanForUndoLog(t *testing.T) {
 	}
 	var custom, generic int
 	require.NoError(t, pool.QueryRow("SELECT custom_plans, generic_plans FROM pg_prepared_statements "+
-		"WHERE statement LIKE 'DELETE FROM undo_log%'").Scan(&custom, &generic))
+		"WHERE statement LIKE 'DELETE FROM %undo_log%'").Scan(&custom, &generic))
 	require.Positive(t, custom)
 	require.Zero(t, generic)
 }
