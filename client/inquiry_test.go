@@ -8,8 +8,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -24,9 +24,9 @@ func TestAnInquiryFindsRunningAndQueuedRequests(t *testing.T) {
 	xids := []string{"running", "queued", "other"}
 	busy := func() (found []string) {
 		for _, x := range xids {
-			answer, err := tc.connection().Call(t.Context(), inquiry.Request{XID: x, Resource: "db"}.Message(), nil)
+			answer, err := tc.connection().Call(t.Context(), ext.Inquiry{XID: x, Resource: "db"}.Message(1), nil)
 			require.NoError(t, err)
-			report, ok := inquiry.ParseReport(answer.Message)
+			report, ok := ext.ParseReport(answer.Message)
 			require.True(t, ok)
 			if report.Busy {
 				found = append(found, x)

@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -75,9 +75,9 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if q, ok := inquiry.ParseRequest(r.Message); ok {
+	if q, ok := ext.ParseInquiry(r.Message); ok {
 		if d.closing || d.hasTask(q) {
-			_ = conn.Reply(r, inquiry.Report{Busy: true}.Answer(r.Message), nil) // no answer is no confirmation either
+			_ = conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil) // no answer is no confirmation either
 			return
 		}
 		key = taskKey{} // it concerns no branch
@@ -115,7 +115,7 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 }
 
 // hasTask reports whether a request that the inquiry is about is queued or running. The caller holds mu.
-func (d *dispatcher) hasTask(q inquiry.Request) bool {
+func (d *dispatcher) hasTask(q ext.Inquiry) bool {
 	if l := d.queues[q.Resource]; l != nil {
 		for key := range l.accepted {
 			if key.xid == q.XID {

@@ -9,9 +9,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // Manager knows the resources of this process and hands each phase-two request to the resource that it names. It is
@@ -117,7 +117,7 @@ func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 // BranchCommit or BranchRollback is always answered, whatever the resource does: a coordinator that gets no response
 // waits for its time-out. A failure's text travels in the answer, as evidence.
 func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.Message {
-	if q, ok := inquiry.ParseRequest(order); ok {
+	if q, ok := ext.ParseInquiry(order); ok {
 		return m.inquire(ctx, q).Answer(order)
 	}
 	switch o := order.(type) {
@@ -136,14 +136,14 @@ func (m *Manager) Handle(ctx context.Context, order protocol.Message) protocol.M
 }
 
 // inquire asks a resource about the work that it does outside of phase-two requests. Most do none.
-func (m *Manager) inquire(ctx context.Context, q inquiry.Request) (report inquiry.Report) {
+func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report) {
 	defer func() {
 		if v := recover(); v != nil {
-			report = inquiry.Report{Error: fmt.Sprint("panic: ", v)}
+			report = ext.Report{Error: fmt.Sprint("panic: ", v)}
 		}
 	}()
 	r, _ := m.find(q.Type, q.Resource)
-	if r, ok := r.(inquiry.Responder); ok {
+	if r, ok := r.(ext.Responder); ok {
 		var err error
 		if report, err = r.Inquire(ctx, q.XID); err != nil {
 			report.Error = err.Error()

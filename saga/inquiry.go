@@ -5,24 +5,24 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/saga/code"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// Inquire implements inquiry.Responder. It calls no step and writes nothing.
-func (r resource) Inquire(ctx context.Context, id string) (report inquiry.Report, err error) {
+// Inquire implements ext.Responder. It calls no step and writes nothing.
+func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, err error) {
 	active := r.e.driver.Life(id) != nil // before the read, which then has all that an ended run wrote
 	log, d, err := r.e.driver.Load(ctx, id)
 	switch {
 	case errors.Is(err, sagalog.ErrNotFound):
-		return inquiry.Report{Busy: active}, nil
+		return ext.Report{Busy: active}, nil
 	case err != nil:
 		return report, err
 	case active || log.Instance.Live:
-		return inquiry.Report{Busy: true, Awaits: r.awaits(ctx, log)}, nil
+		return ext.Report{Busy: true, Awaits: r.awaits(ctx, log)}, nil
 	case d.Type == sagalog.Code:
 		report, err = r.e.code.Inquire(ctx, log, d)
 	default:
@@ -34,17 +34,17 @@ func (r resource) Inquire(ctx context.Context, id string) (report inquiry.Report
 	step := &report.Step
 	inner, err := r.inquireNested(ctx, &machine.Row{InstanceID: id, ID: step.Branch})
 	if inner.Step.Key == "" || inner.Step.Undo != step.Undo { // nobody could tell what to do by hand
-		*step = inquiry.Step{}
+		*step = ext.Step{}
 	} else {
 		step.Name, step.Key, step.Input = step.Name+" / "+inner.Step.Name, inner.Step.Key, inner.Step.Input
 	}
 	return report, err
 }
 
-func (r resource) inquireNested(ctx context.Context, step *machine.Row) (inquiry.Report, error) {
+func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Report, error) {
 	ids, err := r.e.driver.Store.Children(ctx, driver.ChildOf(step))
 	if err != nil || len(ids) == 0 {
-		return inquiry.Report{}, err
+		return ext.Report{}, err
 	}
 	return r.Inquire(ctx, ids[0])
 }

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -93,7 +93,7 @@ func (r *run) resultForm(row *machine.Row) string {
 }
 
 // Inquire reports what an operator can do with a saga that is not running. It changes log, and writes nothing.
-func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report inquiry.Report, err error) {
+func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
 	p, h := e.defined(d), history.New(log.Rows)
 	if err := e.checkRegistered(p, log.Instance.ID); err != nil {
 		return report, err
@@ -113,7 +113,7 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 	}
 	r, err := e.replayTo(ctx, log, p, b.Again[0])
 	if errors.Is(err, driver.ErrChanged) {
-		return inquiry.Report{NoForward: true}, nil
+		return ext.Report{NoForward: true}, nil
 	}
 	if err != nil {
 		return report, err
@@ -125,7 +125,7 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 
 // describe describes a step or its compensation. A step is a closure, so its input is all that it can be computed from:
 // the saga's input and the results so far. The latest come first, as a long text is cut.
-func describe(i *machine.Instance, h *history.History, step *machine.Row, undo bool) inquiry.Step {
+func describe(i *machine.Instance, h *history.History, step *machine.Row, undo bool) ext.Step {
 	in, _ := i.StartParams[codeIn].(string)
 	known := struct {
 		Saga    json.RawMessage              `json:"saga"`
@@ -138,7 +138,7 @@ func describe(i *machine.Instance, h *history.History, step *machine.Row, undo b
 		}
 	}
 	input, _ := json.Marshal(known) // the parts were written as JSON
-	s := inquiry.Step{
+	s := ext.Step{
 		Branch: step.ID, Undo: undo, Nested: history.Kind(step.Type) == history.Child,
 		Name: step.Name, Key: driver.CallOf(i.ID, step.Name, step.ID, undo).Key, Input: string(input),
 	}

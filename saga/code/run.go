@@ -69,7 +69,7 @@ type run struct {
 	calls   int
 }
 
-// newRun returns a run of an instance that the engine has claimed.
+// newRun returns a run of an instance that the engine has activated.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows), life: e.Life(i.ID),
 		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
-	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -14,7 +14,7 @@ import (
 )
 
 // Inquire reports what an operator can do with a saga that is not running. It changes log, and writes nothing.
-func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report inquiry.Report, err error) {
+func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Definition) (report ext.Report, err error) {
 	x, err := e.reload(log, d)
 	if err != nil {
 		return report, err
@@ -36,7 +36,7 @@ func (e *Engine) Inquire(ctx context.Context, log *machine.Log, d sagalog.Defini
 			return report, nil
 		}
 	}
-	report.Step = inquiry.Step{
+	report.Step = ext.Step{
 		Branch: step.ID, Undo: undo, Name: failed.Name, Input: string(input),
 		Key:    driver.CallOf(x.Instance.ID, failed.Name, key.ID, undo).Key,
 		Nested: failed.Type == statelang.SubStateMachine || failed.Type == statelang.CompensateSubMachine,

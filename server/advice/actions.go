@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -24,12 +24,12 @@ type adviser struct {
 	s         *storage.State
 	now       int64
 	connected func(*storage.Branch) bool
-	report    inquiry.Report
+	report    ext.Report
 }
 
 // Advise lists the actions that can succeed at now, in Unix milliseconds. connected reports whether a client is
 // connected that would get a phase-two request to a branch. report is the result of Coordinator.Examine.
-func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report inquiry.Report) Advice {
+func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report ext.Report) Advice {
 	a := adviser{Advice{Actions: []operator.Offer{}}, s, now, connected, report}
 	b := txn.Blocking(s)
 	for _, kind := range []operator.Kind{operator.Retry, operator.Resume, operator.Stop, operator.Rollback} {

@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 	_ "modernc.org/sqlite"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm/tcc/barrier"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -27,7 +27,7 @@ func resolveOffer(b storage.Branch) operator.Offer {
 		ID: 1, Status: protocol.StatusRollbackFailed, Attempts: -1,
 		Evidence: "branch 2 at 2026-01-02T03:04:05Z: " + protocol.BranchPhaseTwoRollbackFailedRetryable.String(),
 	}}
-	offers := Advise(s, 0, func(*storage.Branch) bool { return true }, inquiry.Report{}).Actions
+	offers := Advise(s, 0, func(*storage.Branch) bool { return true }, ext.Report{}).Actions
 	return offers[len(offers)-1]
 }
 

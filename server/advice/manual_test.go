@@ -5,26 +5,26 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
 func TestWorkByHandNeedsTheWordOfTheService(t *testing.T) {
 	failed := protocol.BranchPhaseTwoCommitFailedRetryable.String()
-	step := inquiry.Step{Branch: "2", Name: "charge"}
+	step := ext.Step{Branch: "2", Name: "charge"}
 	for name, c := range map[string]struct {
 		kind    protocol.BranchType
 		answer  string
-		report  inquiry.Report
+		report  ext.Report
 		advised bool
 	}{
-		"idle TCC":                 {protocol.TypeTCC, failed, inquiry.Report{}, true},
-		"TCC of an earlier SDK":    {protocol.TypeTCC, failed, inquiry.Report{Error: "old"}, false},
-		"TCC that may be done":     {protocol.TypeTCC, "no answer in time", inquiry.Report{}, false},
-		"idle saga":                {protocol.TypeSaga, failed, inquiry.Report{Step: step}, true},
-		"saga with an earlier SDK": {protocol.TypeSaga, failed, inquiry.Report{Step: step, Error: "old"}, false},
-		"step without a branch":    {protocol.TypeSaga, failed, inquiry.Report{Step: inquiry.Step{Branch: "9"}}, false},
+		"idle TCC":                 {protocol.TypeTCC, failed, ext.Report{}, true},
+		"TCC of an earlier SDK":    {protocol.TypeTCC, failed, ext.Report{Error: "old"}, false},
+		"TCC that may be done":     {protocol.TypeTCC, "no answer in time", ext.Report{}, false},
+		"idle saga":                {protocol.TypeSaga, failed, ext.Report{Step: step}, true},
+		"saga with an earlier SDK": {protocol.TypeSaga, failed, ext.Report{Step: step, Error: "old"}, false},
+		"step without a branch":    {protocol.TypeSaga, failed, ext.Report{Step: ext.Step{Branch: "9"}}, false},
 	} {
 		s := &storage.State{
 			XID: "127.0.0.1:8091:1", Revision: 2, Branches: []storage.Branch{{ID: 2, Type: c.kind, Status: protocol.BranchRegistered}},
@@ -44,7 +44,7 @@ func TestAWithdrawnOfferWarnsAgainstRetries(t *testing.T) {
 			Global: storage.Global{ID: 1, Status: protocol.StatusCommitFailed, Attempts: -1, Evidence: "branch 2 at 2026-01-02T03:04:05Z: 503"},
 		}
 		for _, connected := range []bool{false, true} {
-			for _, report := range []inquiry.Report{{Error: "a node is unreachable"}, {Busy: true}} {
+			for _, report := range []ext.Report{{Error: "a node is unreachable"}, {Busy: true}} {
 				require.Contains(t, Advise(s, 0, func(*storage.Branch) bool { return connected }, report).Note, alreadyDone)
 			}
 		}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
@@ -12,12 +12,12 @@ import (
 
 // examiner is a Coordinator that can ask the services of a transaction.
 type examiner interface {
-	Examine(ctx context.Context, s *storage.State) inquiry.Report
+	Examine(ctx context.Context, s *storage.State) ext.Report
 }
 
 // advise adds what the operator can do, and the data that a repair by hand needs.
 func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d *operator.Details) {
-	report := inquiry.Report{Error: "this server cannot ask its clients"}
+	report := ext.Report{Error: "this server cannot ask its clients"}
 	if c, ok := s.cfg.Coordinator.(examiner); ok {
 		report = c.Examine(ctx, state)
 	}

@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -10,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/relay"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
@@ -68,6 +70,31 @@ func TestForwardedRequestIsTheClients(t *testing.T) {
 	require.Contains(t, foreign.Message, "may decide only transactions that it has begun")
 	require.EqualValues(t, 7, a.Stats().Forwarded)
 	require.EqualValues(t, 7, b.Stats().Taken)
+}
+
+func TestOtherNodesLearnAClientsCapabilities(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.start(), w.start()
+	linked(a, b)
+	for i, can := range []ext.Capabilities{0, ext.Extended | ext.Listed, ext.Extended, ext.Client} {
+		name := strconv.Itoa(i)
+		c := a.client(name, "")
+		_, err := c.conn.Call(t.Context(), &protocol.RegisterRM{
+			Identity: protocol.Identity{Version: "2.5.0", ApplicationID: name}, ResourceIDs: name,
+		}, ext.Hello{Capabilities: can}.Head())
+		require.NoError(t, err)
+		b.knows(i + 1)
+		reports := make(chan ext.Report, 1)
+		go func() { reports <- b.peers.Inquire(ext.Inquiry{Resource: name}, "") }()
+		if can == ext.Client || can == ext.Extended { // the latter is an older SDK
+			r := <-c.orders
+			require.NoError(t, c.conn.Reply(r, ext.Report{Busy: true}.Answer(r.Message), nil))
+			require.True(t, (<-reports).Busy)
+			continue
+		}
+		require.NotEmpty(t, (<-reports).Error)
+		require.Empty(t, c.orders)
+	}
 }
 
 // Whoever forwards learns whether the request may have been carried out.

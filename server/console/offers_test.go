@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -24,8 +24,8 @@ func consequences(t *testing.T) string {
 		protocol.StatusStopCommitOrCommitRetry, protocol.StatusStopRollbackOrRollbackRetry,
 	}
 	seen := map[string]bool{}
-	reports := []inquiry.Report{
-		{Busy: true}, {Error: "why"}, {Step: inquiry.Step{Branch: "2", Nested: true}}, {Step: inquiry.Step{Branch: "2", Undo: true}},
+	reports := []ext.Report{
+		{Busy: true}, {Error: "why"}, {Step: ext.Step{Branch: "2", Nested: true}}, {Step: ext.Step{Branch: "2", Undo: true}},
 	}
 	add := func(s *storage.State) {
 		for _, connected := range []bool{false, true} {

@@ -13,6 +13,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/memory"
 )
@@ -148,6 +150,17 @@ func TestUnknownTransaction(t *testing.T) {
 		require.Equal(t, protocol.ExceptionGlobalTransactionNotExist, register.Exception)
 		branch := b.ask(java, &protocol.BranchReport{XID: xid}).message().(*protocol.BranchReportResult)
 		require.Equal(t, protocol.ExceptionGlobalTransactionNotExist, branch.Exception)
+	})
+}
+
+func TestRefusalsHaveCodes(t *testing.T) {
+	inBubble(t, Config{Machine: txn.Machine{MaxBranches: 1}}, func(t *testing.T, b *bench) {
+		m := &protocol.BranchRegister{XID: b.begin(time.Minute), Type: protocol.TypeTCC, ResourceID: "credit"}
+		require.Empty(t, b.ask(ours, m).head())
+		require.Equal(t, ext.Head{"qiao-code": "max-branches"}, b.ask(ours, m).head())
+		require.Empty(t, b.ask(java, m).head())
+		m.XID += "0"
+		require.Equal(t, ext.Head{"qiao-code": "refused"}, b.ask(ours, m).head())
 	})
 }
 

@@ -1,7 +1,7 @@
 package coordinator
 
 import (
-	"github.com/qiao-tx/qiao/internal/inquiry"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -14,7 +14,7 @@ type Advice = advice.Advice
 // Advise lists the actions that can succeed.
 //
 // Deprecated: Use advice.Advise.
-func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report inquiry.Report) Advice {
+func Advise(s *storage.State, now int64, connected func(*storage.Branch) bool, report ext.Report) Advice {
 	return advice.Advise(s, now, connected, report)
 }
 

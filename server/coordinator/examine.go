@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -15,28 +15,28 @@ import (
 // Inquirer is a Dispatcher that can ask clients what they are doing for a transaction.
 type Inquirer interface {
 	// Inquire blocks, for a few seconds at most. Without any client the report is empty.
-	Inquire(q inquiry.Request, clientID string) inquiry.Report
+	Inquire(q ext.Inquiry, clientID string) ext.Report
 }
 
 // Examine finds out for advice.Advise whether a call for the transaction is in flight, and where a saga stands.
-func (c *Coordinator) Examine(ctx context.Context, s *storage.State) inquiry.Report {
+func (c *Coordinator) Examine(ctx context.Context, s *storage.State) ext.Report {
 	b := txn.Blocking(s)
 	switch {
 	case b == nil:
-		return inquiry.Report{}
+		return ext.Report{}
 	case txn.Parked(s):
 		return c.examineParked(ctx, s, b)
 	case b.Type == protocol.TypeSaga:
 		return c.inquire(s, b)
 	}
-	return inquiry.Report{}
+	return ext.Report{}
 }
 
 // examineParked follows the path of a phase-two request, so that none can slip between the checks. No new one starts
 // while the transaction is parked.
-func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *storage.Branch) (r inquiry.Report) {
+func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *storage.Branch) (r ext.Report) {
 	if c.awaitsAnswers(s.XID) || c.othersMayAwaitAnswers(ctx, s) {
-		return inquiry.Report{Busy: true}
+		return ext.Report{Busy: true}
 	}
 	if b.Type != protocol.TypeAT && b.Type != protocol.TypeXA { // there the database lets only one end the branch
 		r = c.inquire(s, b)
@@ -47,13 +47,13 @@ func (c *Coordinator) examineParked(ctx context.Context, s *storage.State, b *st
 	return r
 }
 
-func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) inquiry.Report {
+func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) ext.Report {
 	clients, ok := c.cfg.Dispatcher.(Inquirer)
 	if !ok {
-		return inquiry.Report{Error: "this server cannot ask its clients"}
+		return ext.Report{Error: "this server cannot ask its clients"}
 	}
 	resource, client, _ := txn.Receiver(s, b)
-	return clients.Inquire(inquiry.Request{XID: s.XID, Resource: resource, Type: b.Type}, client)
+	return clients.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
 }
 
 // countRound counts the rounds of a transaction whose answers have not reached its lane.

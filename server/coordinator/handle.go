@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,6 +70,8 @@ func (c *Coordinator) refusal(qiao, http bool, r txn.Reply, err error) map[strin
 	switch {
 	case http && (r.Refused != nil || errors.Is(err, storage.ErrUnfit)):
 		return ext.Failure{Final: true}.Head()
+	case qiao && r.Refused != nil && err == nil:
+		return ext.Failure{Code: cmp.Or(r.Refused.Detail, ext.CodeRefused)}.Head()
 	}
 	return c.failure(qiao, err)
 }

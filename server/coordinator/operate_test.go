@@ -10,8 +10,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/audit"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -211,7 +211,7 @@ func TestAResolutionThatNeedsTheService(t *testing.T) {
 			remedy := requireRefused(t, operator.CodeRefused, b.operate(x, operator.Action{Kind: operator.Resolve, Branch: id})).Remedy
 			s := b.load(x)
 			for _, connected := range []bool{false, true} {
-				given := advice.Advise(&s, b.c.nowMillis(), func(*storage.Branch) bool { return connected }, inquiry.Report{})
+				given := advice.Advise(&s, b.c.nowMillis(), func(*storage.Branch) bool { return connected }, ext.Report{})
 				offered := slices.ContainsFunc(given.Actions, func(o operator.Offer) bool {
 					return o.Kind == operator.Resolve
 				})

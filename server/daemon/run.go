@@ -20,8 +20,8 @@ import (
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/internal/build"
 	"github.com/qiao-tx/qiao/internal/certs"
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/accounts"
 	"github.com/qiao-tx/qiao/server/api"
 	"github.com/qiao-tx/qiao/server/callback"
@@ -51,7 +51,7 @@ type decider interface {
 	gateway.Coordinator
 	Operate(ctx context.Context, x string, a operator.Action, from string) error
 	Trouble() coordinator.Trouble
-	Examine(ctx context.Context, s *storage.State) inquiry.Report
+	Examine(ctx context.Context, s *storage.State) ext.Report
 	Drain(ctx context.Context) error
 }
 
@@ -305,7 +305,7 @@ func (o dispatcher) Serves(resourceID, clientID string, reach txn.Reach) bool {
 }
 
 // Inquire implements coordinator.Inquirer.
-func (o dispatcher) Inquire(q inquiry.Request, clientID string) inquiry.Report {
+func (o dispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	r := o.Registry.Inquire(q, clientID)
 	if o.missesNode() {
 		r.Error = "a node of the coordinator is unreachable, and may have other clients: start or remove it"

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
@@ -113,17 +112,17 @@ func (r *Router) Trouble() coordinator.Trouble {
 }
 
 // Examine is the coordinator's while this node leads.
-func (r *Router) Examine(ctx context.Context, s *storage.State) inquiry.Report {
+func (r *Router) Examine(ctx context.Context, s *storage.State) ext.Report {
 	if c := r.local.Load(); c != nil {
 		return c.Examine(ctx, s)
 	}
-	return inquiry.Report{Busy: true}
+	return ext.Report{Busy: true}
 }
 
 // Inquire implements coordinator.Inquirer.
-func (f fenced) Inquire(q inquiry.Request, clientID string) inquiry.Report {
+func (f fenced) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	if clients, ok := f.orders.(coordinator.Inquirer); ok && f.term.Check() == nil {
 		return clients.Inquire(q, clientID)
 	}
-	return inquiry.Report{Error: "this node cannot ask the clients"}
+	return ext.Report{Error: "this node cannot ask the clients"}
 }

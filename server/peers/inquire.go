@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math"
+	"math/rand/v2"
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -17,16 +18,16 @@ import (
 const inquiryTimeout = 5 * time.Second
 
 // Inquire asks every process that may have got a phase-two request for the resource, and combines the reports.
-func (r *Registry) Inquire(q inquiry.Request, clientID string) inquiry.Report {
+func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 	if protocol.IsHTTPClient(clientID) { // the coordinator makes those calls itself
-		return inquiry.Report{}
+		return ext.Report{}
 	}
 	channels := r.candidates(q.Resource, clientID)
-	reports := make(chan inquiry.Report, len(channels))
+	reports := make(chan ext.Report, len(channels))
 	for _, c := range channels {
 		c.inquire(q, reports)
 	}
-	var all inquiry.Report
+	var all ext.Report
 	for i := range channels {
 		one := <-reports
 		if i == 0 {
@@ -58,17 +59,17 @@ func (r *Registry) candidates(resource, clientID string) []*Channel {
 }
 
 // inquire sends one report. A client that does not know inquiries logs an error for each, so it gets one at most.
-func (c *Channel) inquire(q inquiry.Request, reports chan<- inquiry.Report) {
+func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	who := c.Identity()
-	unable := inquiry.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
+	unable := ext.Report{Error: who.ClientID + " is a client of Seata, or uses an earlier release of the SDK"}
 	if !c.Capabilities().Has(ext.CanInquire) || c.noInquiries.Load() {
 		reports <- unable
 		return
 	}
-	c.carrier.Go(q.Message(), inquiryTimeout, func(answer protocol.Message, err error) {
-		report, ok := inquiry.ParseReport(answer)
+	c.carrier.Go(q.Message(1+rand.Int64N(math.MaxInt64)), inquiryTimeout, func(answer protocol.Message, err error) {
+		report, ok := ext.ParseReport(answer)
 		if err != nil {
-			report = inquiry.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err)}
+			report = ext.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err)}
 		} else if !ok {
 			c.noInquiries.Store(true)
 			report = unable

@@ -7,14 +7,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/qiao-tx/qiao/internal/inquiry"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 	w, asked := newWorld(), 0
-	connect := func(address string, qiao bool, report *inquiry.Report) *Channel {
+	connect := func(address string, qiao bool, report *ext.Report) *Channel {
 		c := w.Open(&fakeConn{answer: func(m protocol.Message) (protocol.Message, error) {
 			if report == nil {
 				asked++
@@ -27,11 +26,11 @@ func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 		require.NoError(t, err)
 		return c
 	}
-	inquire := func() inquiry.Report { return w.Inquire(inquiry.Request{Resource: "pay"}, "shop:10.0.0.1:1") }
-	connect("10.0.0.1:1", true, &inquiry.Report{Step: inquiry.Step{Input: strings.Repeat("<好", 50_000)}})
+	inquire := func() ext.Report { return w.Inquire(ext.Inquiry{Resource: "pay"}, "shop:10.0.0.1:1") }
+	connect("10.0.0.1:1", true, &ext.Report{Step: ext.Step{Input: strings.Repeat("<好", 50_000)}})
 	require.False(t, inquire().Busy)
 	require.True(t, strings.HasSuffix(inquire().Step.Input, "(cut)"))
-	connect("10.0.0.2:1", true, &inquiry.Report{Busy: true})
+	connect("10.0.0.2:1", true, &ext.Report{Busy: true})
 	require.True(t, inquire().Busy)
 
 	java := connect("10.0.0.3:1", false, nil)

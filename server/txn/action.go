@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -224,11 +225,12 @@ var (
 		st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"branch of %s refused: %v", st.s.XID, st.event.(*Register).check())
 	}}
-	// Sagas recognize this refusal by the words "as many as max-branches allows".
-	refuseCrowded = action{effect: true, name: "refuse: too many branches", run: func(st *step) {
-		st.refuse(protocol.ExceptionBranchRegisterFailed,
+	// Older SDKs recognize this refusal by the words "as many as max-branches allows".
+	refuseMaxBranches = action{effect: true, name: "refuse: too many branches", run: func(st *step) {
+		refusal := st.refuse(protocol.ExceptionBranchRegisterFailed,
 			"global transaction %s has %d branches, as many as max-branches allows: divide its work among several transactions, or raise that setting of the coordinator",
 			st.s.XID, len(st.s.Branches))
+		refusal.Detail = ext.CodeMaxBranches
 	}}
 	refuseShared = action{effect: true, name: "refuse: too late for the rollback", run: func(st *step) {
 		st.refuse(protocol.ExceptionGlobalTransactionNotActive,

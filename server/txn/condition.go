@@ -61,7 +61,7 @@ var (
 	malformed = &condition{"the registration is malformed", func(st *step) bool {
 		return st.event.(*Register).check() != nil
 	}}
-	crowded = &condition{"the transaction has as many branches as it may", func(st *step) bool {
+	atMaxBranches = &condition{"the transaction has as many branches as it may", func(st *step) bool {
 		return len(st.s.Branches) >= st.MaxBranches
 	}}
 	sharesLate = &condition{"phase one shares data that the ordered rollback would not know", func(st *step) bool {

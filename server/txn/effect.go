@@ -1,6 +1,9 @@
 package txn
 
-import "github.com/qiao-tx/qiao/protocol"
+import (
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
 
 // Effect is something to let out after the Batch of its Step is durable.
 type Effect interface{ effect() }
@@ -23,6 +26,8 @@ type Refusal struct {
 	Remedy string
 	// Obstacle, if set, is one that a command for operators can remove.
 	Obstacle Obstacle
+	// Detail is set where a client must know more than Code.
+	Detail ext.Code
 }
 
 // Obstacle is what keeps an operator from resolving a branch.

@@ -184,8 +184,10 @@ func (st *step) global() *storage.Global {
 
 func (st *step) emit(e Effect) { st.effects = append(st.effects, e) }
 
-func (st *step) refuse(code protocol.ExceptionCode, format string, args ...any) {
-	st.emit(Reply{Status: Status(st.s), Refused: &Refusal{Code: code, Message: fmt.Sprintf(format, args...)}})
+func (st *step) refuse(code protocol.ExceptionCode, format string, args ...any) *Refusal {
+	r := &Refusal{Code: code, Message: fmt.Sprintf(format, args...)}
+	st.emit(Reply{Status: Status(st.s), Refused: r})
+	return r
 }
 
 // after is the state that the whole batch leads to.

@@ -108,7 +108,7 @@ var registrations = []transition{
 	{on: onRegister, when: claimedByOther, do: []action{reply}},
 	{on: onRegister, when: repeated, do: []action{replyRegistered}},
 	{on: onRegister, when: malformed, do: []action{refuseMalformed}},
-	{on: onRegister, when: crowded, do: []action{refuseCrowded}},
+	{on: onRegister, when: atMaxBranches, do: []action{refuseMaxBranches}},
 	{on: onRegister, do: []action{addBranch, replyBranch}},
 }
 

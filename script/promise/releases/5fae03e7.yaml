@@ -3,7 +3,6 @@ shared:
   internal/claim: internal/claim
   internal/exactjson: internal/exactjson
   internal/inflight: internal/inflight
-  internal/inquiry: internal/inquiry
 
 left-out:
   - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
