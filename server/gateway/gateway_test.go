@@ -77,6 +77,8 @@ func TestRegistration(t *testing.T) {
 			c.send(frame.Request, 1, &protocol.RegisterTM{Identity: who}, head)
 			f, m := c.receive()
 			require.Equal(t, qiao, f.Head[protocol.HeadReserve] != "")
+			require.Equal(t, qiao, f.Head[protocol.HeadCapabilities] == "reserve,tables,sharing,claim")
+			delete(f.Head, protocol.HeadCapabilities)
 			delete(f.Head, protocol.HeadReserve)
 			require.Equal(t, head, f.Head)
 			require.Equal(t, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: "2.5.0"}, m)
