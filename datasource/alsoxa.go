@@ -87,19 +87,18 @@ type hybridConn struct {
 	branch wrap.Conn
 	inTx   bool
 	// joinable is the open local transaction while its first statement can still choose the mode.
-	// opts and lifetime are the arguments of its BeginTx.
-	joinable *watchedTx
-	opts     driver.TxOptions
-	lifetime context.Context
+	// beginAgain repeats its BeginTx with the values of that statement's context, which may end before the commit.
+	joinable   *watchedTx
+	beginAgain func(statement context.Context) (driver.Tx, error)
 }
 
 // withValuesOf is a context with the values of another.
 type withValuesOf struct {
 	context.Context
-	values context.Context
+	value func(key any) any
 }
 
-func (c withValuesOf) Value(key any) any { return c.values.Value(key) }
+func (c withValuesOf) Value(key any) any { return c.value(key) }
 
 // needsXA reports whether work must run on an XA connection.
 func (c *hybridConn) needsXA(ctx context.Context) bool { return c.branch != nil || underXA(ctx) }
@@ -113,7 +112,7 @@ func (c *hybridConn) join(ctx context.Context) error {
 		return nil
 	}
 	c.inTx = false
-	branch, err := c.BeginTx(withValuesOf{c.lifetime, context.WithoutCancel(ctx)}, c.opts) // ctx may end before the commit
+	branch, err := c.beginAgain(ctx)
 	if err != nil {
 		c.inTx, c.joinable = true, tx
 		return err
@@ -161,7 +160,10 @@ func (c *hybridConn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver
 	}
 	watched := &watchedTx{tx, func() error { c.branch, c.inTx, c.joinable = nil, false, nil; return done() }}
 	if xid.Owner(ctx) == "" {
-		c.joinable, c.opts, c.lifetime = watched, opts, ctx
+		c.joinable = watched
+		c.beginAgain = func(statement context.Context) (driver.Tx, error) {
+			return c.BeginTx(withValuesOf{ctx, context.WithoutCancel(statement).Value}, opts)
+		}
 	}
 	return watched, nil
 }

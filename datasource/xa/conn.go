@@ -48,7 +48,7 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	tx.lifetime = ctx
+	tx.ctxErr = ctx.Err
 	// driver.Tx has no context; database/sql means that of BeginTx.
 	return boundTx{
 		commit:   func() error { return cmp.Or(tx.joined, tx).commit(ctx) },

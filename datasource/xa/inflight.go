@@ -26,7 +26,7 @@ func (t *localTx) track(st *statement) (err error) {
 	if t.op, err = inflight.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID)); err != nil {
 		return fmt.Errorf("%w: %s: %w", rm.ErrNotActive, t.xid, err)
 	}
-	t.op.AbortsWith(t.lifetime)
+	t.op.AbortsWith(t.ctxErr)
 	return nil
 }
 

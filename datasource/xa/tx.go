@@ -39,8 +39,8 @@ type localTx struct {
 	// op makes the global commit wait, from the first write on. lastErr is the error of the last statement.
 	op      *inflight.Op
 	lastErr error
-	// lifetime is the context of BeginTx, or nil.
-	lifetime context.Context
+	// ctxErr is the Err method of BeginTx's context, or nil.
+	ctxErr func() error
 	// footprints describe the rows that the branch has locked.
 	footprints []footprint
 }
@@ -75,8 +75,8 @@ func (t *localTx) join(ctx context.Context, x string, first *statement) error {
 		t.joined = &localTx{conn: c, xid: x, ended: true, abortCause: err}
 		c.tx = t.joined
 	}
-	t.joined.lifetime = t.lifetime
-	t.joined.op.AbortsWith(t.lifetime)
+	t.joined.ctxErr = t.ctxErr
+	t.joined.op.AbortsWith(t.ctxErr)
 	return err
 }
 
@@ -234,7 +234,7 @@ func (t *localTx) trackRows(ctx context.Context, rows driver.Rows) driver.Rows {
 // commit prepares the branch. When it fails, the local transaction has been
 // rolled back, but for ErrOutcomeUnknown.
 func (t *localTx) commit(ctx context.Context) (err error) {
-	t.op.AbortsWith(context.Background()) // the outcome is open from here on
+	t.op.AbortsWith(nil) // the outcome is open from here on
 	defer func() { t.op.Done(err) }()
 	c := t.conn
 	c.mu.Lock()

@@ -1,7 +1,6 @@
 package inflight
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -39,8 +38,8 @@ type Op struct {
 	what    string
 	write   bool
 	awaited bool
-	// lifetime is the context of AbortsWith, or nil.
-	lifetime context.Context
+	// ctxErr is the argument of AbortsWith.
+	ctxErr func() error
 }
 
 // Open starts tracking transaction xid, until Close.
@@ -98,13 +97,14 @@ func (g *Group) start(what string, write bool) (*Op, error) {
 	return op, nil
 }
 
-// AbortsWith declares that the operation is rolled back in the background when ctx ends, as database/sql does with a
-// transaction. It counts as having failed at that moment, however long the rollback takes. A later call replaces ctx.
-func (op *Op) AbortsWith(ctx context.Context) {
+// AbortsWith declares that the operation is rolled back in the background when a context ends, as database/sql does with
+// a transaction. It counts as having failed at that moment, however long the rollback takes.
+// ctxErr is the Err method of that context; nil withdraws the declaration.
+func (op *Op) AbortsWith(ctxErr func() error) {
 	if op != nil {
 		op.group.mu.Lock()
 		defer op.group.mu.Unlock()
-		op.lifetime = ctx
+		op.ctxErr = ctxErr
 	}
 }
 

@@ -20,7 +20,7 @@ func (g *Group) Watch() {
 
 func (g *Group) watch() {
 	for op := range g.ops {
-		op.awaited = op.awaited || op.lifetime == nil || op.lifetime.Err() == nil
+		op.awaited = op.awaited || op.ctxErr == nil || op.ctxErr() == nil
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 // by doing nothing, but a record without a branch would never be undone. After an error the local transaction has been
 // rolled back, unless it is wrap.ErrOutcomeUnknown.
 func (t *Tx) Commit(ctx context.Context) (err error) {
-	t.op.AbortsWith(context.Background()) // the outcome is open from here on
+	t.op.AbortsWith(nil) // the outcome is open from here on
 	defer func() { t.op.Done(err) }()
 	defer t.end()
 	switch changed := len(t.journal.entries) > 0; {

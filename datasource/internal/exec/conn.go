@@ -127,7 +127,7 @@ func (c *Conn) track(xid string) (op *inflight.Op, err error) {
 		op, err = inflight.StartWrite(xid, "a statement on "+protocol.HideCredentials(c.source.ResourceID))
 	} else if c.tx.op == nil {
 		c.tx.op, err = inflight.StartWrite(xid, "a local transaction on "+protocol.HideCredentials(c.source.ResourceID))
-		c.tx.op.AbortsWith(c.tx.lifetime)
+		c.tx.op.AbortsWith(c.tx.ctxErr)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, xid, err)

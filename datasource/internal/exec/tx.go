@@ -25,9 +25,11 @@ type Tx struct {
 	conn    *Conn
 	scope   Scope
 	options TxOptions
-	// inner is the database's transaction, and lifetime the context that the application gave for it.
-	inner    DriverTx
-	lifetime context.Context
+	// inner is the database's transaction. reopen begins it with the context that the application gave for it.
+	inner  DriverTx
+	reopen func() error
+	// ctxErr is the Err method of that context.
+	ctxErr func() error
 
 	// implicit means that AT has begun it for an autocommit call, and single that the call is one statement.
 	implicit, single bool
@@ -67,7 +69,7 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 }
 
 func (c *Conn) begin(ctx context.Context, t *Tx) error {
-	t.conn, t.lifetime = c, ctx
+	t.conn, t.ctxErr, t.reopen = c, ctx.Err, func() error { return t.open(ctx) }
 	t.locker.tx, t.locker.source, t.locker.owner = t, c.source, xid.Owner(ctx) // it may have its turn already
 	if err := t.open(ctx); err != nil {
 		t.locker.release()
@@ -134,7 +136,7 @@ func (t *Tx) restart(between func() error) (err error) {
 	if t.rollbackOnly = t.inner.Rollback(); t.rollbackOnly == nil {
 		t.inner = textTx(func(string) error { return nil })
 		err = between()
-		t.rollbackOnly = t.open(t.lifetime)
+		t.rollbackOnly = t.reopen()
 	}
 	return cmp.Or(err, t.rollbackOnly)
 }
@@ -146,7 +148,7 @@ func (c *Conn) BeginAgain(reconnect func() bool) bool {
 		return false
 	}
 	c.state.quoteModeKnown, c.state.pathKnown = false, false
-	c.tx.used, c.tx.rollbackOnly = false, c.tx.open(c.tx.lifetime)
+	c.tx.used, c.tx.rollbackOnly = false, c.tx.reopen()
 	return true
 }
 

@@ -35,7 +35,7 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	go func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abandonedWait)
 		defer cancel()
-		defer context.AfterFunc(p.open, cancel)()
+		defer p.afterClose(cancel)()
 		ended <- p.InTransaction(ctx, func(s dialect.Session) error {
 			ready <- s
 			return <-outcome

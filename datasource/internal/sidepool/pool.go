@@ -35,9 +35,9 @@ type Pool struct {
 	*sql.DB
 	dialect dialect.Dialect
 	options Options
-	// open ends with Close.
-	open  context.Context
-	close context.CancelFunc
+	// afterClose is context.AfterFunc for the context that close ends.
+	afterClose func(func()) (stop func() bool)
+	close      context.CancelFunc
 
 	connecting atomic.Int32
 	mu         sync.Mutex
@@ -51,7 +51,8 @@ func New(inner driver.Connector, d dialect.Dialect, options Options) *Pool {
 		inner = c.ForOwnStatements()
 	}
 	p := &Pool{dialect: d, options: options}
-	p.open, p.close = context.WithCancel(context.Background())
+	open, cancel := context.WithCancel(context.Background())
+	p.close, p.afterClose = cancel, func(f func()) func() bool { return context.AfterFunc(open, f) }
 	p.DB = wrap.OpenSidePool(connector{inner, p})
 	return p
 }

@@ -4,6 +4,10 @@ shared:
   internal/exactjson: internal/exactjson
   internal/inflight: internal/inflight
 
+reworded:
+  datasource/at:
+    "DELETE FROM undo_log%": "DELETE FROM %undo_log%"
+
 left-out:
   - {package: client/grpc, tests: [TestGoAndJavaOverGRPC], reason: needs Java}
   - {package: samples/shop/play, tests: [TestGoAndJava*], reason: needs Java}
