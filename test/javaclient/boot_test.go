@@ -125,7 +125,7 @@ func (m *mixed) testWaitForGo(t *testing.T) {
 	require.NoError(t, m.inGo(t, unreadable, "DELETE FROM waiting"))
 	require.NoError(t, m.inGo(t, dirty, "UPDATE account SET money = 1 WHERE owner = 'ann'"))
 	execAll(t, m.plain, "UPDATE account SET money = 2 WHERE owner = 'ann'")
-	_, err := m.goApp.RM().RegisterBranch(t.Context(), rm.Registration{XID: older, Type: protocol.TypeAT, ResourceID: m.resource.ID()})
+	_, err := m.goApp.RM().RegisterBranch(t.Context(), rm.Registration{XID: older, Type: protocol.TypeAT, ResourceID: m.resource.ID(), RequestKey: "1"})
 	require.NoError(t, err)
 	m.stopGo(t)
 
