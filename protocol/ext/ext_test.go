@@ -88,7 +88,7 @@ var examples = []example{
 	golden(first(ParseUndelivered), Undelivered{"left", true}, "qiao-undelivered=left&qiao-gone="),
 	{
 		Forwarded{"shop:10.0.0.2:5", "g", true, true}, "qiao-client=shop:10.0.0.2:5&qiao-group=g&qiao=1&qiao-own-only=1",
-		func(v any) Head { return v.(Forwarded).Head(nil) }, func(h Head) any { return ParseForwarded(h) },
+		func(v any) Head { h := Head{}; v.(Forwarded).Set(h); return h }, func(h Head) any { return ParseForwarded(h) },
 	},
 	golden(first(ParseOperate), Operate{}, "qiao-operate="),
 	golden(ParseNote, Note{State: NoteMoved}, "qiao-note=moved"),
@@ -136,7 +136,8 @@ func TestAListReplacesDetection(t *testing.T) {
 }
 
 func TestAClientCannotForgeItsIdentity(t *testing.T) {
-	got := Forwarded{ClientID: "a"}.Head(headOf("qiao=1&qiao-own-only=1&qiao-client=b&qiao-group=b&qiao-request=k"))
+	got := headOf("qiao=1&qiao-own-only=1&qiao-client=b&qiao-group=b&qiao-request=k")
+	Forwarded{ClientID: "a"}.Set(got)
 	assert.Equal(t, headOf("qiao-client=a&qiao-group=&qiao-request=k"), got)
 }
 

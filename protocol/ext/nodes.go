@@ -2,7 +2,6 @@ package ext
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -107,14 +106,12 @@ type Forwarded struct {
 	OwnOnly bool `head:"qiao-own-only"`
 }
 
-// Head encodes e into a copy of the request's head map, and replaces whatever the client says of itself there.
-func (e Forwarded) Head(request Head) Head {
-	h := make(Head, len(request)+4)
-	maps.Copy(h, request)
+// Set encodes e into a request's head map, and replaces whatever the client says of itself there.
+func (e Forwarded) Set(h Head) {
 	delete(h, protocol.HeadLevel)
 	delete(h, protocol.HeadOwnOnly)
 	h[protocol.HeadClient], h[protocol.HeadGroup] = e.ClientID, e.Group
-	return put(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
+	put(h, protocol.HeadLevel, flagText(e.Extended), protocol.HeadOwnOnly, flagText(e.OwnOnly))
 }
 
 // ParseForwarded decodes h.

@@ -3,8 +3,10 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
@@ -30,7 +32,10 @@ func (m *Mesh) Forward(node string, from coordinator.Caller, request protocol.Me
 		return
 	}
 	m.stats.forwarded.Add(1)
-	conn.Ask(request, forwarded(&from, head), m.cfg.ForwardTimeout, func(r rpc.Response, err error) {
+	all := make(ext.Head, len(head)+4) // made here, so that it stays on the stack
+	maps.Copy(all, head)
+	ext.Forwarded{ClientID: from.ClientID, Group: from.Group, Extended: from.Qiao, OwnOnly: from.OwnOnly}.Set(all)
+	conn.Ask(request, all, m.cfg.ForwardTimeout, func(r rpc.Response, err error) {
 		if err != nil {
 			err = fmt.Errorf("node %s: %w", node, err)
 		}

@@ -8,15 +8,10 @@ import (
 	"github.com/qiao-tx/qiao/server/peers"
 )
 
-// forwarded is the head map of a request that the caller sent with head.
-func forwarded(from *coordinator.Caller, head map[string]string) map[string]string {
-	return ext.Forwarded{ClientID: from.ClientID, Group: from.Group, Extended: from.Qiao, OwnOnly: from.OwnOnly}.Head(head)
-}
-
 // maxCallers caps the clients of one link that are remembered.
 const maxCallers = 4096
 
-// callers is the reverse of forwarded. It remembers who was read, so that all that is
+// callers reads whom forwarded requests are from. It remembers who was read, so that all that is
 // kept of a client, such as its id in each of its branches, is one text.
 type callers map[ext.Forwarded]coordinator.Caller
 
