@@ -203,8 +203,8 @@ func (c *globalTx) compare(on session, afterError bool) error {
 	abandoned := afterError && errors.Is(err, datasource.ErrMustRollBack)
 	// SQLite ignores a dropped column in a DO UPDATE that no row can reach.
 	unreachable := c.is(sqlite) && strings.Contains(s.text, "DO UPDATE") && strings.Contains(got, "does not fit the table")
-	// A view has its owner's permissions, and so reaches rows that no image of the session can show.
-	unseen := s.table.secured && strings.Contains(s.text, "_view") && errors.Is(err, at.ErrRowsMoved)
+	// Images are locking reads, under the policies for UPDATE. A DELETE, or a view with its owner's permissions, may reach more.
+	unseen := s.table.secured && (s.form.effect == deletes || strings.Contains(s.text, "_view")) && errors.Is(err, at.ErrRowsMoved)
 	if abandoned || unreachable || unseen || slices.ContainsFunc(refusals, func(refusal error) bool { return errors.Is(err, refusal) }) {
 		c.stats.refusal(s, err, abandoned || s.form.effect == unsupported || c.mayRefuse(s.table, s.form.effect == inserts))
 		return err

@@ -16,10 +16,9 @@ var dsnOptions = []struct {
 	{mySQL, 20, "columnsWithAlias=true"},
 	{mySQL, 40, "time_zone=%27%2B08:00%27 time_zone=%27-03:30%27"},
 	{mySQL, 30, "charset=latin1 charset=utf8 collation=utf8mb4_bin"},
-	{postgres, 60, "bytea_output=escape " + // which pgx cannot read in the modes that use text
+	{postgres, 70, "bytea_output=escape DateStyle=German DateStyle=SQL,DMY " + // which pgx cannot read in the modes that use text
 		"default_query_exec_mode=exec default_query_exec_mode=simple_protocol default_query_exec_mode=describe_exec"},
 	{postgres, 40, "TimeZone=Asia/Kathmandu TimeZone=America/New_York"},
-	{postgres, 30, "DateStyle=German DateStyle=SQL,DMY"},
 	{postgres, 30, "IntervalStyle=sql_standard IntervalStyle=iso_8601"},
 	{postgres, 30, "extra_float_digits=0 extra_float_digits=-5"},
 	{sqlite, 30, "_time_format=sqlite _time_integer_format=unix"},
