@@ -122,6 +122,21 @@ func TestALockingReadEndsTheSharingOfItsRow(t *testing.T) {
 	})
 }
 
+// A program that locks one row after another expects its first plain read to see what it has waited for.
+func TestALockingReadOfACounterStartsNoSnapshot(t *testing.T) {
+	s := newShop(t, "mysql", testenv.MariaDB(t))
+	o := s.begin()
+	defer o.rollback()
+	tx, err := s.db.BeginTx(o.ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	var n int
+	require.NoError(t, tx.QueryRowContext(o.ctx, "SELECT n FROM stock WHERE id = 1 FOR UPDATE").Scan(&n))
+	s.outside("INSERT INTO stock (id, n) VALUES (2, 5)")
+	require.NoError(t, tx.QueryRowContext(o.ctx, "SELECT SUM(n) FROM stock").Scan(&n))
+	require.Equal(t, 15, n)
+}
+
 func TestOneTransactionDebitsAndWrites(t *testing.T) {
 	onEachDatabase(t, func(s *shop) {
 		const write = "UPDATE stock SET n = n * 2, note = 'x' WHERE id = 1"

@@ -3,12 +3,15 @@ package exec
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
@@ -87,7 +90,7 @@ func (s *step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 			return rows, err
 		}
 	}
-	records, complete, err := s.journal.source.UndoLog.Remaining(ctx, s.session, s.tx.scope.XID)
+	records, complete, err := s.earlierRecords(ctx)
 	if err != nil || !complete {
 		return rows, err
 	}
@@ -103,4 +106,21 @@ func (s *step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 	}
 	rows.Rows = slices.DeleteFunc(slices.Clone(rows.Rows), func(row image.Row) bool { return !debits[rowID(t, row)] })
 	return rows, nil
+}
+
+// earlierRecords reads the undo records of the global transaction. In the application's own transaction that read would
+// start InnoDB's snapshot, so it takes a second connection there. Without one the answer is incomplete.
+func (s *step) earlierRecords(ctx context.Context) (records []*undolog.Stored, complete bool, err error) {
+	source := s.journal.source
+	if !s.caps.ScanLocks || s.tx.implicit {
+		return source.UndoLog.Remaining(ctx, s.session, s.tx.scope.XID)
+	}
+	err = source.Side.Try(ctx, func(side dialect.Session) (err error) {
+		records, complete, err = source.UndoLog.Remaining(ctx, side, s.tx.scope.XID)
+		return err
+	})
+	if errors.Is(err, sidepool.ErrUnavailable) {
+		return nil, false, nil
+	}
+	return records, complete, err
 }
