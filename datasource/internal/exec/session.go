@@ -3,13 +3,13 @@ package exec
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // session is the application's connection with the work that is deferred on it: BEGIN, and schema checks. That work
@@ -49,7 +49,7 @@ func (s *session) Exec(ctx context.Context, query string, args ...any) (int64, e
 	if err := s.flush(ctx); err != nil {
 		return 0, err
 	}
-	if verb, _, _ := strings.Cut(query, " "); verb == "INSERT" || verb == "UPDATE" || verb == "DELETE" { // as AT spells them
+	if verb := sqlparse.Verb(s.conn.dialect.ID(), query); verb == "INSERT" || verb == "UPDATE" || verb == "DELETE" {
 		s.writes++
 	}
 	return s.driver.Exec(ctx, query, args...)
