@@ -79,7 +79,7 @@ func (c *coordinator) RegisterBranch(ctx context.Context, r rm.Registration) (in
 	}
 	c.nextID++
 	c.keys[c.nextID] = r.LockKey
-	c.branches[r.XID] = append(c.branches[r.XID], rm.Branch{XID: r.XID, ID: c.nextID, Type: r.Type, ResourceID: r.ResourceID})
+	c.branches[r.XID] = append(c.branches[r.XID], rm.Branch{XID: r.XID, ID: c.nextID, Type: r.Type, ResourceID: r.ResourceID, ApplicationData: r.ApplicationData})
 	return c.nextID, nil
 }
 

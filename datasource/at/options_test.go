@@ -58,6 +58,20 @@ func TestRollbackOfAWriterWithAnotherEncoding(t *testing.T) {
 	require.Equal(t, "KÃ¶ln\n", e.dump("TABLE city"))
 }
 
+func TestRollbackByAServiceWithAnotherEncoding(t *testing.T) {
+	e := onPostgres(t, settings{}, "CREATE TABLE city (name text PRIMARY KEY)", "INSERT INTO city VALUES ('Köln')")
+	latin := e.again(settings{wrap: func(driver.Connector) driver.Connector { return postgresConnector{e.dsn + "&client_encoding=LATIN1"} }})
+	ctx, _ := latin.global()
+	_, err := latin.db.ExecContext(ctx, "DELETE FROM city")
+	require.Error(t, err, "its image would not be UTF-8")
+
+	ctx, x := e.global()
+	e.exec(ctx, "DELETE FROM city")
+	_, err = latin.connector.Resource().Rollback(t.Context(), e.tc.branchesOf(x)[0])
+	require.NoError(t, err)
+	require.Equal(t, "Köln\n", e.dump("TABLE city"))
+}
+
 func TestImagesDoNotDependOnSQLiteOptions(t *testing.T) {
 	e := onSQLite(t, settings{dsnSuffix: "&_texttotime=1"}, "CREATE TABLE day (day TEXT PRIMARY KEY, note TEXT)",
 		"INSERT INTO day VALUES ('2024-02-29', 'tea')")

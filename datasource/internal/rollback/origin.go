@@ -42,6 +42,15 @@ func (o Origin) ApplicationData() string {
 	return string(data)
 }
 
+// originOf decodes a branch's application data. It returns nil if that has no origin.
+func originOf(applicationData string) *Origin {
+	var data branchData
+	if json.Unmarshal([]byte(applicationData), &data) != nil {
+		return nil
+	}
+	return data.Origin
+}
+
 // sameDatabase reports whether a service of origin o sees what one of the other origin has committed. Nothing in a
 // server distinguishes a promoted replica from a copy, so only the branch's own application may follow it to another
 // server, and only if the data is not known to be unrelated.
@@ -55,9 +64,8 @@ func (o Origin) sameDatabase(other Origin) bool {
 
 // wouldSeeRecord reports whether a missing record proves that a branch has changed nothing. Branches of Java and of
 // earlier releases have no origin, so the resource id alone speaks for them.
-func (r *Runner) wouldSeeRecord(ctx context.Context, own Origin, applicationData string) (bool, error) {
-	var branch branchData
-	if json.Unmarshal([]byte(applicationData), &branch) != nil || branch.Origin == nil || own.sameDatabase(*branch.Origin) {
+func (r *Runner) wouldSeeRecord(ctx context.Context, own Origin, branch *Origin) (bool, error) {
+	if branch == nil || own.sameDatabase(*branch) {
 		return true, nil
 	}
 	// The server may have been restarted or replaced since this service opened it.
@@ -65,5 +73,5 @@ func (r *Runner) wouldSeeRecord(ctx context.Context, own Origin, applicationData
 		own.Fingerprint = r.dialect.Fingerprint(ctx, s)
 		return nil
 	})
-	return own.Server != "" && own.sameDatabase(*branch.Origin), err
+	return own.Server != "" && own.sameDatabase(*branch), err
 }

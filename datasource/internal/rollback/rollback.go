@@ -42,13 +42,7 @@ func (r *Runner) Close() { r.attempts.close() }
 // ends first, the work goes on, and the next call waits for it. own is the origin of this service's branches.
 func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protocol.BranchStatus, error) {
 	key := undolog.Key{XID: b.XID, BranchID: b.ID}
-	err := r.attempts.do(ctx, key, func(ctx context.Context) error {
-		wouldSee, err := r.wouldSeeRecord(ctx, own, b.ApplicationData)
-		if err != nil {
-			return err
-		}
-		return r.run(ctx, key, wouldSee)
-	})
+	err := r.attempts.do(ctx, key, func(ctx context.Context) error { return r.run(ctx, key, own, originOf(b.ApplicationData)) })
 	switch {
 	case err == nil:
 		return protocol.BranchPhaseTwoRollbacked, nil
@@ -62,7 +56,11 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 	}
 }
 
-func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) (err error) {
+func (r *Runner) run(ctx context.Context, key undolog.Key, own Origin, origin *Origin) error {
+	wouldSeeRecord, err := r.wouldSeeRecord(ctx, own, origin)
+	if err != nil {
+		return err
+	}
 	optimistic := r.dialect.Capabilities().ErrorAborts
 	var asStatement error // why the statements' own sessions have failed
 	for attempt := range maxAttempts {
@@ -76,6 +74,7 @@ func (r *Runner) run(ctx context.Context, key undolog.Key, wouldSeeRecord bool) 
 			if err != nil || record == nil {
 				return err
 			}
+			tx.defaultsToUTF8 = origin != nil || record.Java
 			tx.Reader = rowread.Reader{Dialect: r.dialect, Session: s}
 			if err = tx.undoRecord(ctx, record); err != nil && tx.needsUnset() {
 				s.(*sidepool.Session).Discard()

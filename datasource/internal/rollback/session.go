@@ -14,7 +14,10 @@ import (
 type session struct {
 	// ownRole means that the rollback keeps the role and search path of the data source, and resets no setting.
 	ownRole bool
-	// switched means that it has left that role or path.
+	// defaultsToUTF8 means that an entry names any other encoding. Earlier releases name none, so their entries are
+	// taken to have that of the data source.
+	defaultsToUTF8 bool
+	// switched means that it has left the role or path of the data source.
 	switched bool
 	settings map[string]string
 	path     string
@@ -27,6 +30,9 @@ func (tx *transaction) enter(ctx context.Context, e undo.Entry) (err error) {
 		return nil
 	}
 	wanted := map[string]string{}
+	if tx.defaultsToUTF8 {
+		wanted["client_encoding"] = "UTF8"
+	}
 	maps.Copy(wanted, e.Session)
 	if tx.ownRole {
 		delete(wanted, "role")
