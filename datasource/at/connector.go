@@ -1,13 +1,11 @@
 package at
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"database/sql/driver"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync"
 	"time"
 
@@ -38,7 +36,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	if err := r.open(ctx); err != nil {
 		return nil, errors.Join(err, r.close(), wrap.CloseConnector(inner))
 	}
-	r.warn(ctx, cmp.Or(cfg.Log, slog.Default()))
+	r.warn(ctx, r.source.Warnings)
 	return &Connector{inner: inner, res: r}, nil
 }
 

@@ -1,6 +1,8 @@
 package at_test
 
 import (
+	"log/slog"
+	"strings"
 	"testing"
 
 	"github.com/go-sql-driver/mysql"
@@ -85,6 +87,20 @@ func TestFunctionsThatGiveOutNumbers(t *testing.T) {
 		e.tc.rollback(x)
 		require.Empty(t, e.dump("SELECT id, n FROM account"))
 		require.Equal(t, "7\n", e.dump("SELECT id FROM last"))
+	})
+}
+
+// With the binary log on, MySQL has users declare DETERMINISTIC whatever a function does.
+func TestAHiddenDeterministicFunctionThatWritesIsReported(t *testing.T) {
+	ddl := append([]string{"CREATE TABLE account (id INT PRIMARY KEY, n INT)"}, functionDDL(schema.MySQL)...)
+	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
+		var log strings.Builder
+		limited := e.as("GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON * TO USER").
+			again(settings{config: func(c *at.Config) { c.Log = slog.New(slog.NewTextHandler(&log, nil)) }})
+		ctx, _ := limited.global()
+		limited.exec(ctx, "SELECT charge(5), fee(5), richest()")
+		assert.Contains(t, log.String(), "the function charge may change rows")
+		assert.Equal(t, 1, strings.Count(log.String(), "may change rows"))
 	})
 }
 

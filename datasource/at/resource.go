@@ -92,6 +92,7 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 	source := &exec.Source{
 		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
 		Optional:   capability.Of(cfg.Coordinator),
+		Warnings:   cmp.Or(given.Log, slog.Default()),
 		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
 		BareDeadlockErrors: cfg.BareDeadlockErrors,

@@ -12,6 +12,8 @@ type Function struct {
 	// nothing says that it is harmless.
 	Writes, Hidden bool
 	Body           string
+	// Presumed: its text is hidden too, but it is declared DETERMINISTIC, which suggests that it is harmless.
+	Presumed bool
 }
 
 // Functions are those of a name that may change rows: several may have it, with other
@@ -27,7 +29,7 @@ func Functions(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, 
 	}
 	for _, row := range rows {
 		r := record{values: row}
-		all = append(all, Function{Writes: r.number(0) == 1, Hidden: r.number(1) == 1, Body: r.text(2)})
+		all = append(all, Function{Writes: r.number(0) == 1, Hidden: r.number(1) == 1, Body: r.text(2), Presumed: r.number(3) == 1})
 		if r.err != nil {
 			return nil, r.err
 		}

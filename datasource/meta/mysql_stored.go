@@ -3,7 +3,8 @@ package meta
 import "context"
 
 // mysqlFunction lists the functions of a name that may change rows, with the text of each.
-const mysqlFunction = `SELECT IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), IF(routine_definition IS NULL AND is_deterministic = 'NO', 1, 0), routine_definition
+const mysqlFunction = `SELECT IF(sql_data_access = 'MODIFIES SQL DATA', 1, 0), IF(routine_definition IS NULL AND is_deterministic = 'NO', 1, 0), routine_definition,
+		IF(routine_definition IS NULL AND is_deterministic = 'YES', 1, 0)
 		FROM information_schema.routines WHERE routine_type = 'FUNCTION' AND sql_data_access IN ('MODIFIES SQL DATA', 'CONTAINS SQL')
 		AND routine_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND routine_name = ?`
 

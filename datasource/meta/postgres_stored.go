@@ -7,7 +7,7 @@ import (
 )
 
 // postgresFunction lists the functions of a name that may change rows, which only VOLATILE ones can, with the text of each.
-const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `
+const postgresFunction = `SELECT CASE WHEN l.lanname IN ('sql', 'plpgsql') THEN 0 ELSE 1 END, 0, ` + postgresBody + `, 0
 		FROM pg_catalog.pg_proc AS p JOIN pg_catalog.pg_namespace AS n ON n.oid = p.pronamespace JOIN pg_catalog.pg_language AS l ON l.oid = p.prolang
 		WHERE p.provolatile = 'v' AND p.prokind = 'f' AND l.lanname NOT IN ('internal', 'c') AND n.nspname <> 'pg_catalog'
 		AND $1::text IN ('', n.nspname::text) AND p.proname = $2::text`

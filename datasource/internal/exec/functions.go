@@ -49,6 +49,10 @@ func (f *functionCache) find(ctx context.Context, c *Conn, call sqlparse.Call) (
 	if err != nil {
 		return read, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}
+	if read.Suspect {
+		c.source.Warnings.WarnContext(ctx, "the function "+call.Name+" may change rows, which a rollback does not restore",
+			"remedy", "run its statements one by one, or, "+read.Remedy)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.known == nil || len(f.known) >= maxFunctions {

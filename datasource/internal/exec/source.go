@@ -29,7 +29,8 @@ type Source struct {
 	UndoLog  *undolog.Log
 	// Side is for reads that must stay out of the application's transaction.
 	Side *sidepool.Pool
-	Log  *slog.Logger
+	// Log is silent by default, and Warnings is not.
+	Log, Warnings *slog.Logger
 	// BranchData is the application data of its branches.
 	BranchData string
 

@@ -32,6 +32,10 @@ func (d *Dialect) Function(ctx context.Context, q meta.Queryer, scratch dialect.
 					"and did not say whether it changes rows", f.Remedy), wrap.NotRepeatable(err))
 			}
 		}
+		if one.Presumed && !one.Writes {
+			proven, unknown := d.hiddenWrites(ctx, q, scratch, call)
+			f.Suspect = proven || unknown != nil
+		}
 		f.Writes, f.Calls = f.Writes || writes || one.Writes, append(f.Calls, calls...)
 	}
 	return f, err
