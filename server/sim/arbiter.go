@@ -2,6 +2,7 @@ package sim
 
 import (
 	"slices"
+	"maps"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -35,7 +36,10 @@ func (n *node) askArbiter(from coordinator.Caller, m protocol.Message, head ext.
 			}
 		})
 	}
-	r := request{from: from, message: m, head: ext.Forwarded{ClientID: from.ClientID, Extended: from.Qiao}.Head(head), once: true}
+	forwarded := ext.Head{}
+	maps.Copy(forwarded, head)
+	ext.Forwarded{ClientID: from.ClientID, Extended: from.Qiao}.Set(forwarded)
+	r := request{from: from, message: m, head: forwarded, once: true}
 	to.request(r, func(m protocol.Message, head ext.Head) { finish(m, head, nil) })
 	w.after(r.wait()+time.Second, func() { finish(nil, nil, errNoAnswer) })
 	return true
