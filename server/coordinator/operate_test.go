@@ -98,6 +98,27 @@ func TestAnOperatorResolvesADirtyRollback(t *testing.T) {
 	})
 }
 
+// No service can vouch for a database that has been replaced, but an operator can.
+func TestAnOperatorResolvesABranchWhoseDatabaseIsGone(t *testing.T) {
+	inBubble(t, Config{}, func(t *testing.T, b *bench) {
+		x := b.begin(time.Minute)
+		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:7", ApplicationData: `{"qiao-origin":{}}`})
+		resolve := operator.Action{Kind: operator.Resolve, Branch: b.load(x).Branches[0].ID}
+		b.rms.answerWith(func(o *ordered) {
+			if o.message.(*protocol.BranchRollback).ApplicationData == "" {
+				o.done()
+			} else {
+				o.answer(o.result(protocol.BranchPhaseTwoRollbackFailedRetryable), nil)
+			}
+		})
+		b.ask(java, rollbackOf(x))
+		requireRefused(t, operator.CodeRefused, b.operate(x, resolve))
+		require.NoError(t, b.operate(x, operator.Action{Kind: operator.Stop}))
+		require.NoError(t, b.operate(x, resolve))
+		require.Equal(t, protocol.StatusRollbacked, b.status(x))
+	})
+}
+
 // Retries end and go on as a person wants.
 func TestAnOperatorStopsAndResumesRetries(t *testing.T) {
 	inBubble(t, shortTimes, func(t *testing.T, b *bench) {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -22,7 +23,7 @@ var operations = []transition{
 	{on: onOperate, when: resolvesStoppedStep, do: []action{stayStopped, record, orderWithout, wait}},
 	{on: onOperate, when: resolvesStep, do: []action{proceed, record, orderWithout, wait}},
 	{on: onOperate, when: undoesSaga, do: []action{proceed, become(protocol.StatusRollbackRetrying), record, orderRollback, wait}},
-	{on: onOperate, when: resolvesByOrder, do: []action{proceed, record, orderNext, wait}},
+	{on: onOperate, when: resolvesByOrder, do: []action{proceed, record, orderResolved, wait}},
 	{on: onOperate, when: resolvesLast, do: []action{finishContinued, record, settle, replyAfter}},
 	{on: onOperate, when: resolves, do: []action{removeResolved, proceed, record, orderNext, replyAfter}},
 	{on: onOperate, do: []action{refuseUnfit}},
@@ -151,6 +152,17 @@ var (
 	}}
 	orderNext = action{effect: true, name: "request commits, or a rollback, as decided", run: func(st *step) {
 		st.sendPhaseTwo(!Commits(st.s))
+	}}
+	// A service declines an AT branch whose origin may be another database. If that one is gone, none ever accepts it.
+	orderResolved = action{effect: true, name: "request as decided; a stopped AT branch goes without its origin", run: func(st *step) {
+		b := st.resolved()
+		if b.Type != protocol.TypeAT || !IsStopped(st.s) {
+			st.sendPhaseTwo(!Commits(st.s))
+			return
+		}
+		o := order(st.after(), b)
+		o.ApplicationData = ext.WithoutOrigin(o.ApplicationData)
+		st.emit(Send{Rollback: true, Orders: []Order{o}})
 	}}
 	orderWithout = action{effect: true, name: "continue the saga, without the step", run: func(st *step) {
 		e := st.event.(Operate)

@@ -14,7 +14,7 @@ import (
 // errOtherDatabase keeps a rollback waiting for a service that would see its record.
 var errOtherDatabase = errors.New("this service finds no undo record, but the branch may have run on another database of the same name; " +
 	"start the service that registered the branch, and give different databases different ResourceIDs. " +
-	"If its database is gone, or has no record of this XID in undo_log, stop and resolve the transaction")
+	"If its database is gone, or has no record of this XID in undo_log, stop the transaction's retries and then resolve the branch")
 
 // Origin says where phase one of a branch ran. The coordinator keeps it with the branch, because a resource id such as
 // db:5432/app may mean several databases.
