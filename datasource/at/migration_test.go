@@ -155,6 +155,23 @@ func TestTheFirstStatementAfterAMigrationByOthers(t *testing.T) {
 	})
 }
 
+func TestAMigrationAfterATenantsSnapshot(t *testing.T) {
+	e := onPostgres(t, settings{}, "CREATE SCHEMA tenant", "CREATE TABLE tenant.t (id INT PRIMARY KEY, n INT)", "INSERT INTO tenant.t VALUES (1, 5)")
+	ctx, x := e.global()
+	tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	defer func() { _ = tx.Rollback() }()
+	_, err = tx.ExecContext(ctx, "SET LOCAL search_path = tenant")
+	require.NoError(t, err)
+	require.NoError(t, tx.QueryRowContext(ctx, "SELECT 1").Scan(new(int)))
+	e.run("ALTER TABLE tenant.t ADD note TEXT DEFAULT 'new'")
+	_, err = tx.ExecContext(ctx, "UPDATE t SET n = 4")
+	require.NoError(t, err)
+	require.NoError(t, tx.Commit())
+	e.tc.rollback(x)
+	assert.Equal(t, "1|5|new\n", e.dump("TABLE tenant.t"))
+}
+
 func TestAForeignKeyThatIsYoungerThanTheSnapshot(t *testing.T) {
 	test := func(t *testing.T, e *env) {
 		e.beforeMigration()

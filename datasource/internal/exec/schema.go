@@ -33,11 +33,18 @@ func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 // outside asks on another connection, in a transaction so that no proxy asks a replica.
 type outside struct {
 	source *Source
+	// path is the session whose view of the catalogue is wanted.
+	path   string
 	failed bool
 }
 
 func (q *outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
 	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
+		if d, ok := q.source.Dialect.(dialect.SessionSwitcher); ok && q.path != "" {
+			if _, err := d.Switch(ctx, s, "", nil, d.Recorded(q.path, new(schema.Table))); err != nil {
+				return err
+			}
+		}
 		rows, err = s.Query(ctx, query, args...)
 		return err
 	})
@@ -122,7 +129,7 @@ func (t *Tx) verify(table *schema.Table, updated []string) {
 	}
 	if probe := t.conn.dialect.Tables().Probe(table, need); probe.Lock != "" || len(probe.Queries) > 0 {
 		if t.used { // its snapshot may hide a migration
-			probe.Outside = &outside{source: t.conn.source}
+			probe.Outside = &outside{source: t.conn.source, path: t.conn.state.path}
 		}
 		t.conn.session.checks = append(t.conn.session.checks, schemaCheck{table, need, probe})
 	}
