@@ -185,6 +185,13 @@ func TestAFailedRequestKeepsNoTransaction(t *testing.T) {
 		assert.NotContains(t, request.Header(), xid.Key, "a client without the interceptor may send it next")
 	}
 
+	refused := goconnect.NewRequest(&text{})
+	_, err := goconnect.NewClient[text, text](clientFunc(func(*nethttp.Request) (*nethttp.Response, error) {
+		return nil, assert.AnError // as a circuit breaker does
+	}), server.URL+"/qiao.Test/Ask", with).CallUnary(in, refused)
+	require.Error(t, err)
+	assert.NotContains(t, refused.Header(), xid.Key)
+
 	// This transport ignores httptrace, so it may read the headers at any time after it has failed.
 	var held nethttp.Header
 	failing := goconnect.NewClient[text, text](clientFunc(func(r *nethttp.Request) (*nethttp.Response, error) {

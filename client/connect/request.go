@@ -41,7 +41,7 @@ func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goco
 		WroteHeaders: func() { sent.Add(1) },
 	}), request)
 	// After a call that was cut short, the transport may still be reading the headers.
-	answered, unsent := err == nil || goconnect.IsWireError(err), cancelled || dialFailed(err)
+	answered, unsent := err == nil || goconnect.IsWireError(err), cancelled || dialFailed(err) || !interrupted(ctx, err)
 	if n := sent.Load(); n == attempts.Load() && (n > 0 || answered || unsent) {
 		clear(header)
 		maps.Copy(header, original)
@@ -52,6 +52,13 @@ func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goco
 
 // branchType takes a plain map, since the key is written in Seata's letter case, not the canonical one.
 func branchType(header map[string][]string) []string { return header[xid.KeyBranchType] }
+
+// interrupted reports whether a call may have returned before its transport did.
+func interrupted(ctx context.Context, err error) bool {
+	code := goconnect.CodeOf(err)
+	return ctx.Err() != nil || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) ||
+		code == goconnect.CodeCanceled || code == goconnect.CodeDeadlineExceeded
+}
 
 func dialFailed(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
