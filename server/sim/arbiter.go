@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"slices"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
