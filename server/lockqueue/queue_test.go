@@ -173,3 +173,16 @@ func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
 	require.Equal(t, []*Waiter{w}, q.Refused(w, "a"))
 	require.Empty(t, q.Refused(w, "a"))
 }
+
+// Otherwise two transactions would wait for each other in a cycle that the deadlock detector cannot see.
+func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
+	q := New()
+	both := &Waiter{XID: "waiter", Rows: []storage.RowKey{"held", "free"}}
+	require.Len(t, q.Add(both), 1)
+	require.Empty(t, q.Refused(both, "middle"))
+	middle := &Waiter{XID: "middle", Rows: []storage.RowKey{"other"}}
+	require.Len(t, q.Add(middle), 1)
+	require.Empty(t, q.Refused(middle, "holder"))
+	require.Empty(t, q.Add(&Waiter{XID: "bystander", Rows: []storage.RowKey{"free"}}))
+	require.Len(t, q.Add(&Waiter{XID: "holder", Rows: []storage.RowKey{"free"}}), 1)
+}
