@@ -72,13 +72,17 @@ func TestFollowingTheAdviceKeepsTheBooks(t *testing.T) {
 	server := startServerProcess(t, t.TempDir())
 	var all sync.WaitGroup // the cases mostly wait for retries
 	defer all.Wait()
+	// With all cases at once, a busy machine keeps their calls in flight for longer than the coordinator waits.
+	slots := make(chan struct{}, 8)
 	for i, state := range stuckStates {
 		for j, moment := range []string{recoversNever, recoversInFlight, recoversAfterStop, recoversAfterHand, recoversByRestart} {
 			inFlight := moment == recoversInFlight || moment == recoversAfterStop
 			if state.final && inFlight || moment == recoversByRestart && !state.restarts {
 				continue
 			}
+			slots <- struct{}{}
 			all.Go(func() {
+				defer func() { <-slots }()
 				t.Run(state.name+"/"+moment, func(t *testing.T) {
 					r := &repair{hanging: &hanging{T: t, server: server}, stuckState: state, application: fmt.Sprint("shop-", i, "-", j)}
 					r.p = &provider{broken: state.broken, booked: map[string]bool{}}
