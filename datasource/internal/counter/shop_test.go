@@ -142,7 +142,7 @@ func (o order) inTx(statements ...string) order {
 
 // debited reports whether the order has a record that only this SDK reads.
 func (o order) debited() bool {
-	return strings.Contains(o.value("SELECT context FROM undo_log WHERE xid = '"+o.tx.XID()+"'"), "serializer=qiao")
+	return strings.Contains(o.value("SELECT context FROM undo_log WHERE xid = '"+o.tx.XID()+"'"), "serializer=qiao-v2")
 }
 
 func (o order) commit() { require.NoError(o, o.tx.Commit(o.Context())) }
