@@ -54,6 +54,7 @@ type Probe struct {
 	Queries []string
 	// Outside, which the caller may set, runs queries on another connection. [Cache.Confirm] uses it if the
 	// transaction sees the catalogue through a snapshot, which may be older than a migration.
+	// It must have the role and search_path of the transaction.
 	Outside Queryer
 
 	watch *watch

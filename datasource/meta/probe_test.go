@@ -468,7 +468,7 @@ func TestProbesOfOddNames(t *testing.T) {
 func TestASnapshotThatIsOlderThanAMigration(t *testing.T) {
 	w := watchPostgres(t)
 	w.run(w.child("line"))
-	elsewhere := open(t, "pgx", w.dsn+"&search_path=pg_catalog")
+	elsewhere := open(t, "pgx", w.dsn)
 	const trigger = "CREATE TRIGGER quiet BEFORE UPDATE ON acct FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()"
 	for migration, need := range map[string]meta.Need{
 		"ALTER TABLE acct DROP note": meta.NeedTable, trigger: meta.NeedTable, w.child("other"): meta.NeedReferences,
