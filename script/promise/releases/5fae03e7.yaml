@@ -23,5 +23,6 @@ black-box:
   - cmd/qiao/server_db_test.go
   - cmd/qiao/server_redis_test.go
   - cmd/qiao/server_settings_test.go
+  - client/rocketmq/*_test.go
   - protocol/*_test.go
   - protocol/xid/xid_test.go
