@@ -23,9 +23,10 @@ const unnamed = "default"
 
 // Begin is safe to retry: an orphaned transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
+	check := txlabel.CheckOf(ctx)
 	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
-		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx)}.Head(),
+		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked}.Head(),
 	})
 	if err != nil {
 		return "", err
@@ -37,13 +38,16 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	if _, _, err := xid.Parse(result.XID); err != nil {
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
+	check.Answered, check.Verdict = true, ext.ParseVerdict(answer.Head)
 	return result.XID, nil
 }
 
 // Commit retries until the deadline, since the transaction has done all its work.
 func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStatus, error) {
-	most := t.c.timeouts.Load().tm
-	answer, status, err := t.decide(ctx, "commit", request{message: &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, xid: x}, most)
+	check := txlabel.CheckOf(ctx)
+	answer, status, err := t.decide(ctx, "commit", request{
+		message: &protocol.GlobalCommit{Global: protocol.Global{XID: x}}, xid: x, head: check.Commit.Head(),
+	}, t.c.timeouts.Load().tm)
 	if err != nil || status != protocol.StatusUnKnown {
 		return status, err
 	}
@@ -51,6 +55,7 @@ func (t transactions) Commit(ctx context.Context, x string) (protocol.GlobalStat
 	if err != nil {
 		return protocol.StatusUnKnown, err
 	}
+	check.Answered, check.Verdict = true, ext.ParseVerdict(answer.Head)
 	outcome, fromQiao := trueOutcome(answer.Head, result.Status)
 	status = outcome.Status
 	if result.Status == protocol.StatusTimeoutRollbacking && !fromQiao {

@@ -10,6 +10,10 @@ import (
 type Config struct {
 	// Timeout applies to transactions whose Options set none. Default DefaultTimeout.
 	Timeout time.Duration
+	// Checked refuses the hazards that are otherwise only reported, in every service that takes part. Above all, a
+	// transaction rolls back with ErrMismatch if it has work that its function does not know of, such as that of a call
+	// which a proxy has repeated. It needs Qiao's coordinator. See docs/checked.md.
+	Checked bool
 	// Hooks are called for every transaction that the Manager begins.
 	Hooks []Hook
 	// OnFailure, if not nil, is called on the caller's goroutine for every transaction that did not begin, or did not

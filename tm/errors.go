@@ -34,6 +34,9 @@ var (
 	// matches ErrDeadlock, too. They are those of package rm.
 	ErrLockConflict = protocol.ErrLockConflict
 	ErrDeadlock     = protocol.ErrDeadlock
+	// ErrMismatch means that the branches of a checked transaction were not those of its successful calls: a call was
+	// repeated, or failed after it had written. The transaction is rolled back; run it again.
+	ErrMismatch = errors.New("its branches differ from the work that its caller knows of")
 	// ErrPropagation means that the Propagation of a Run does not fit what its context carries. Nothing was run.
 	ErrPropagation = errors.New("the propagation forbids it")
 	// ErrProtected means that the Guard let no transaction begin. Nothing was run; it may be tried again later.

@@ -15,7 +15,7 @@ const (
 	defaultRetryDelay = 20 * time.Millisecond
 	// maxRetryGrowth caps the back-off, as a multiple of the first delay.
 	maxRetryGrowth = 64
-	// conflictWait is how long a Run that does not retry waits for its rollback before it reports a lock conflict.
+	// conflictWait is how long a Run that does not retry waits for its rollback before it invites a retry.
 	conflictWait = 3 * time.Second
 )
 
@@ -33,7 +33,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		var unfinished error
 		if again {
 			unfinished = tx.awaitRollback(ctx, tx.timeout)
-		} else if errors.Is(err, ErrLockConflict) { // it invites the caller to retry
+		} else if invitesRetry(err) {
 			unfinished = tx.awaitRollback(ctx, conflictWait)
 		}
 		switch {
@@ -74,7 +74,11 @@ func (o Options) retries(err error) bool {
 	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
 		return false
 	case len(o.RetryFor) == 0:
-		return errors.Is(err, ErrLockConflict)
+		return invitesRetry(err)
 	}
 	return matchesAny(o.RetryFor, err)
+}
+
+func invitesRetry(err error) bool {
+	return errors.Is(err, ErrLockConflict) || errors.Is(err, ErrMismatch)
 }

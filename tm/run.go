@@ -68,7 +68,8 @@ func (p Propagation) String() string {
 // Before it commits, Run waits for the writes, tries and unary calls that other
 // goroutines have begun in the transaction, but not for reads or streams. If such a
 // write or try fails, Run rolls back and returns its error with ErrRollbackOnly.
-// It cannot know of work that has not begun, so wait for your goroutines in fn.
+// It cannot know of work that has not begun, so wait for your goroutines in fn,
+// or start them with [Go].
 //
 // Run returns nil only when the coordinator has decided to commit. When fn
 // fails, Run returns fn's error, joined with that of the rollback if it failed
@@ -217,7 +218,7 @@ func mayHaveCommitted(err error) bool {
 }
 
 // retryableErrors are those after which callers run a transaction again.
-var retryableErrors = []error{ErrUnavailable, ErrLockConflict, ErrDeadlock}
+var retryableErrors = []error{ErrUnavailable, ErrLockConflict, ErrDeadlock, ErrMismatch}
 
 // nonRetryable wraps the error of a Run whose changes may persist, so that callers do not retry and do its work
 // twice. (Tx.Commit, which is safe to retry, returns the error itself.)

@@ -3,6 +3,7 @@ package tm
 import (
 	"context"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -10,6 +11,7 @@ import (
 type Suspended struct {
 	xid, branchType string
 	tx              *Tx
+	scope           *inflight.Scope
 	// settles is the transaction for which the work was done outside of any: see xid.Settling.
 	settles string
 }
@@ -24,7 +26,7 @@ func Suspend(ctx context.Context) (outside context.Context, s Suspended) {
 		owner := xid.Owner(ctx)
 		return xid.Settling(ctx, owner), Suspended{settles: owner}
 	}
-	return xid.NewContext(ctx, ""), Suspended{xid: xid.FromContext(ctx), branchType: xid.BranchType(ctx), tx: launcher(ctx)}
+	return xid.NewContext(ctx, ""), Suspended{xid: xid.FromContext(ctx), branchType: xid.BranchType(ctx), tx: launcher(ctx), scope: inflight.ScopeOf(ctx)}
 }
 
 // XID returns the transaction's identity; "" when there was none.
@@ -43,6 +45,9 @@ func (s Suspended) Resume(ctx context.Context) (inside context.Context, cancel c
 		inside, cancel = s.tx.Bind(ctx)
 	default:
 		inside, cancel = xid.NewContext(ctx, s.xid), func() {}
+	}
+	if inflight.ScopeOf(inside) == nil { // a later request in the same transaction has its own
+		inside = s.scope.Bind(inside)
 	}
 	return xid.WithBranchType(inside, s.branchType), cancel
 }

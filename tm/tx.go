@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -103,7 +104,7 @@ type Options struct {
 	// so only after every branch is rolled back, for which it waits up to Timeout, and never in a transaction that it
 	// joined. Whatever the function does outside of the transaction is repeated.
 	Retries int
-	// RetryFor names the errors that are retried. Empty means ErrLockConflict.
+	// RetryFor names the errors that are retried. Empty means ErrLockConflict and ErrMismatch.
 	RetryFor []ErrorRule
 	// RetryDelay is the mean pause before the first retry; it doubles up to six times. Zero means 20 ms.
 	RetryDelay time.Duration
@@ -208,18 +209,23 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 	}
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
 	t.started = time.Now()
-	x, err := m.coordinator.Begin(txlabel.Key.With(ctx, t.key), t.name, t.timeout)
+	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}}
+	x, err := m.coordinator.Begin(check.With(txlabel.Key.With(ctx, t.key)), t.name, t.timeout)
 	m.degrade.record(ctx, err)
 	if err != nil {
 		return err
 	}
-	t.xid, t.work, t.ended = x, inflight.Open(x), make(chan struct{})
+	t.xid, t.work, t.ended = x, inflight.OpenChecked(x, m.cfg.Checked), make(chan struct{})
 	if m.cfg.IgnoreRunningCalls {
 		t.work.IgnoreCalls()
 	}
 	t.running.Store(true)
 	m.open.add(t)
-	if err := m.refusal(ctx); err != nil { // Shutdown began meanwhile, and may not have seen the transaction
+	err = m.refusal(ctx) // Shutdown may have begun meanwhile, and not have seen the transaction
+	if check.Checked && !check.Compared {
+		err = errCannotCheck
+	}
+	if err != nil {
 		defer t.end()
 		grace, cancel := context.WithTimeout(ctx, abortWait)
 		defer cancel()
@@ -322,7 +328,8 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 }
 
 func (t *Tx) requestCommit(ctx context.Context) error {
-	status, err := t.manager.coordinator.Commit(ctx, t.xid)
+	check := t.newCheck()
+	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
 	t.manager.degrade.record(ctx, err)
 	switch unknown := err == nil && status == protocol.StatusFinished; {
 	case unknown && !t.commitSent.Load():
@@ -332,7 +339,7 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 		return forgotten(t.xid)
 	case err == nil:
 		t.commitSent.Store(true)
-		return commitOutcome(t.xid, status)
+		return t.applyVerdict(ctx, check, commitOutcome(t.xid, status))
 	}
 	if !certainlyNotCommitted(err) {
 		t.commitSent.Store(true)
@@ -411,6 +418,7 @@ func (t *Tx) Rollback(ctx context.Context) error {
 
 // rollback is Rollback without the completion hooks.
 func (t *Tx) rollback(ctx context.Context, cause error) error {
+	t.work.Scope().Fail(ErrRolledBack)
 	t.beforeRollback(ctx)
 	if t.slow || t.expired() || gaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)

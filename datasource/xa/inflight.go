@@ -6,7 +6,6 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
-	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -23,7 +22,7 @@ func (t *localTx) track(st *statement) (err error) {
 	if t.op != nil || st == nil || !mayWrite(cfg.Dialect, st.query) {
 		return nil
 	}
-	if t.op, err = inflight.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID)); err != nil {
+	if t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID)); err != nil {
 		return fmt.Errorf("%w: %s: %w", rm.ErrNotActive, t.xid, err)
 	}
 	t.op.AbortsWith(t.ctxErr)

@@ -21,6 +21,8 @@ type localTx struct {
 	conn *conn
 	// xid is the global transaction, "" outside of one.
 	xid string
+	// caller is the function or handler whose receipt covers the branch. It may be nil.
+	caller *inflight.Scope
 	// plain is the driver's transaction when it is no branch.
 	plain driver.Tx
 	opts  driver.TxOptions
@@ -87,7 +89,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err := c.res.watch.Admit(x, true); err != nil {
 		return nil, err
 	}
-	t := &localTx{conn: c, xid: x}
+	t := &localTx{conn: c, xid: x, caller: inflight.ScopeOf(ctx)}
 	if err := t.track(first); err != nil {
 		return nil, err
 	}
@@ -127,13 +129,14 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	t.branch = r.branches.begin(t, x, *c.at)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
-		ApplicationData: t.branch.origin.String(), RequestKey: rand.Text(),
+		ApplicationData: t.branch.origin.String(), RequestKey: rand.Text() + t.caller.Mark(),
 	})
 	if err != nil {
 		t.undo(ctx)
 		return nil, fmt.Errorf("register the branch of %s: %w", x, wrap.NotRepeatable(err))
 	}
 	t.branch.name.id = id
+	t.caller.Registered()
 	if err := r.db.start(ctx, c.session, t.branch.name, opts); err != nil {
 		c.broken = true // it may have been started, or got an isolation level
 		return nil, t.failed(ctx, err)

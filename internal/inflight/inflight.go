@@ -4,7 +4,10 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // ErrSealed means that a write came too late. Callers wrap it in rm.ErrNotActive.
@@ -16,7 +19,8 @@ var groups sync.Map
 
 // Group is the set of running operations of one global transaction.
 type Group struct {
-	xid string
+	xid   string
+	scope Scope
 
 	mu       sync.Mutex
 	ops      map[*Op]struct{}
@@ -34,20 +38,28 @@ type Failures struct{ Write, Call error }
 
 // Op is one running operation. A nil *Op is valid: nobody in this process waits for it.
 type Op struct {
+	// group is nil if another process began the transaction, and scope for a call.
 	group   *Group
+	scope   *Scope
 	what    string
 	write   bool
 	awaited bool
 	// ctxErr is the argument of AbortsWith.
-	ctxErr func() error
+	ctxErr atomic.Pointer[func() error]
 }
 
 // Open starts tracking transaction xid, until Close.
-func Open(xid string) *Group {
-	g := &Group{xid: xid}
+func Open(xid string) *Group { return OpenChecked(xid, false) }
+
+// OpenChecked is Open for a transaction that may be checked.
+func OpenChecked(xid string, checked bool) *Group {
+	g := &Group{xid: xid, scope: Scope{call: ext.Call{XID: xid, Checked: checked}, id: newID()}}
 	groups.Store(xid, g)
 	return g
 }
+
+// Scope returns the initiator's scope.
+func (g *Group) Scope() *Scope { return &g.scope }
 
 // Close stops finding the group by its XID.
 func (g *Group) Close() { groups.CompareAndDelete(g.xid, g) }
@@ -102,10 +114,13 @@ func (g *Group) start(what string, write bool) (*Op, error) {
 // ctxErr is the Err method of that context; nil withdraws the declaration.
 func (op *Op) AbortsWith(ctxErr func() error) {
 	if op != nil {
-		op.group.mu.Lock()
-		defer op.group.mu.Unlock()
-		op.ctxErr = ctxErr
+		op.ctxErr.Store(&ctxErr)
 	}
+}
+
+func (op *Op) aborted() bool {
+	ctxErr := op.ctxErr.Load()
+	return ctxErr != nil && *ctxErr != nil && (*ctxErr)() != nil
 }
 
 // Done ends the operation; err is non-nil if it failed, was rolled back or is in doubt. Only the first call counts.
@@ -113,7 +128,17 @@ func (op *Op) Done(err error) {
 	if op == nil {
 		return
 	}
-	g := op.group
+	if s := op.scope; s != nil {
+		s.mu.Lock()
+		delete(s.writes, op)
+		s.mu.Unlock()
+	}
+	if op.group != nil {
+		op.group.done(op, err)
+	}
+}
+
+func (g *Group) done(op *Op, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if _, running := g.ops[op]; !running {

@@ -20,7 +20,7 @@ func (g *Group) Watch() {
 
 func (g *Group) watch() {
 	for op := range g.ops {
-		op.awaited = op.awaited || op.ctxErr == nil || op.ctxErr() == nil
+		op.awaited = op.awaited || !op.aborted()
 	}
 }
 
@@ -65,8 +65,11 @@ func (g *Group) Waited() bool {
 	return !g.quietAt.IsZero()
 }
 
-// Unseal accepts writes again.
+// Unseal accepts writes and tasks again.
 func (g *Group) Unseal() {
+	g.scope.mu.Lock()
+	g.scope.ended = false
+	g.scope.mu.Unlock()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.sealed, g.waiting = false, false

@@ -1,4 +1,4 @@
-// Package txlabel carries a transaction's business key and the cause of its rollback from tm and the saga engines to
+// Package txlabel carries a transaction's business key, its receipt and the cause of its rollback from tm and the saga engines to
 // the client. They travel in the context, so they also pass through an application's own wrapper of a Coordinator.
 package txlabel
 

@@ -9,15 +9,65 @@ type Begin struct {
 	// The record of an idempotency key. It counts only if a node sends it for a caller over HTTP. If the key is taken,
 	// the answer has the earlier record here, and its XID in the body.
 	Idempotency string `head:"qiao-claim"`
+	// The transaction will be committed as a checked one. Go on only if the answer has a Verdict.
+	Checked bool `head:"qiao-checked"`
 }
 
 // Head encodes e.
 func (e Begin) Head() Head {
-	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency)
+	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked))
 }
 
 // ParseBegin decodes h.
-func ParseBegin(h Head) Begin { return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim]} }
+func ParseBegin(h Head) Begin {
+	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != ""}
+}
+
+// Commit is on GlobalCommit.
+type Commit struct {
+	// The initiator's receipt, which the coordinator compares with the branches as it decides. One that is invalid, or
+	// of another transaction, is a mismatch.
+	Receipt *Receipt `head:"qiao-receipt"`
+	// A mismatch rolls the transaction back. Without the flag it is only reported.
+	Checked bool `head:"qiao-checked"`
+}
+
+// Head encodes e.
+func (e Commit) Head() Head {
+	if e.Receipt == nil {
+		return nil
+	}
+	return put(nil, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked))
+}
+
+// ParseCommit decodes h. An invalid receipt becomes one of transaction 0.
+func ParseCommit(h Head) Commit {
+	if h[protocol.HeadReceipt] == "" {
+		return Commit{}
+	}
+	r, _ := ParseReceipt(h[protocol.HeadReceipt])
+	return Commit{&r, h[protocol.HeadChecked] != ""}
+}
+
+// Verdict is on the successful answer to a checked Begin, and beside the Outcome of a Commit.
+type Verdict struct {
+	// The node that has served the request compares receipts.
+	Compared bool `head:"qiao-compared"`
+	// A sentence that says how the branches differ from the receipt.
+	Mismatch string `head:"qiao-mismatch"`
+	// The kind of that hazard: `orphan-branch` or `lost-branch`.
+	Kind HazardKind `head:"qiao-hazard"`
+}
+
+// Head encodes e.
+func (e Verdict) Head() Head {
+	return put(nil, protocol.HeadCompared, flagText(e.Compared), protocol.HeadMismatch, e.Mismatch, protocol.HeadHazard, string(e.Kind))
+}
+
+// ParseVerdict decodes h.
+func ParseVerdict(h Head) Verdict {
+	return Verdict{h[protocol.HeadCompared] != "", h[protocol.HeadMismatch], HazardKind(h[protocol.HeadHazard])}
+}
 
 // Rollback is on GlobalRollback, and on the GlobalReport of a saga that has failed.
 type Rollback struct {

@@ -9,6 +9,7 @@ import (
 	"math"
 	mathrand "math/rand/v2"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -76,12 +77,14 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	if xid.BranchType(ctx) == xid.TypeSaga {
 		return inSagaStep(ctx, b)
 	}
+	scope := inflight.ScopeOf(ctx)
 	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
-		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: rand.Text(),
+		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: rand.Text() + scope.Mark(),
 	})
 	if err != nil {
 		return ctx, err
 	}
+	scope.Registered()
 	return context.WithValue(PhaseOne(ctx, b), sharingKey{}, &sharing{c, env, b}), nil
 }
 

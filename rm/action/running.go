@@ -69,7 +69,7 @@ func (r *Running) End(b rm.Branch) {
 // Track calls phaseOne, which registers a branch of the named action and does its work. If this process began the
 // transaction of ctx, its commit waits for the call, and turns into a rollback if the call fails meanwhile.
 func Track(ctx context.Context, name string, phaseOne func() error) error {
-	op, err := inflight.StartWrite(xid.FromContext(ctx), "action "+name)
+	op, err := inflight.ScopeOf(ctx).StartWrite(xid.FromContext(ctx), "action "+name)
 	if err != nil {
 		return fmt.Errorf("%w: %w", rm.ErrNotActive, err)
 	}

@@ -87,7 +87,7 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	if err := c.source.Watch.Admit(scope.XID, writes); err != nil || scope.XID == "" || !writes {
 		return nil, err
 	}
-	return c.track(scope.XID)
+	return c.track(scope)
 }
 
 // execute runs one parsed statement. reads is how the rows of a plain query are fetched.
@@ -122,15 +122,15 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch)
 
 // track makes the global commit wait for a write. The caller must end the returned operation. That is nil in an explicit
 // transaction, which is one operation from its first write on.
-func (c *Conn) track(xid string) (op *inflight.Op, err error) {
+func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 	if c.tx == nil {
-		op, err = inflight.StartWrite(xid, "a statement on "+protocol.HideCredentials(c.source.ResourceID))
+		op, err = scope.Caller.StartWrite(scope.XID, "a statement on "+protocol.HideCredentials(c.source.ResourceID))
 	} else if c.tx.op == nil {
-		c.tx.op, err = inflight.StartWrite(xid, "a local transaction on "+protocol.HideCredentials(c.source.ResourceID))
+		c.tx.op, err = scope.Caller.StartWrite(scope.XID, "a local transaction on "+protocol.HideCredentials(c.source.ResourceID))
 		c.tx.op.AbortsWith(c.tx.ctxErr)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, xid, err)
+		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, scope.XID, err)
 	}
 	return op, nil
 }

@@ -50,7 +50,7 @@ func canWait(err error) bool {
 
 func (l *locker) holder() string {
 	if l.key == "" {
-		l.key = rand.Text()
+		l.key = rand.Text() + l.tx.scope.Caller.Mark()
 	}
 	return l.key
 }
@@ -66,6 +66,7 @@ func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err erro
 	})
 	if err == nil {
 		l.reserved = nil // the registration has ended them
+		l.tx.scope.Caller.Registered()
 		l.source.Watch.Hold(l.tx.scope.XID, keys.text)
 	}
 	return id, err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
@@ -14,6 +15,8 @@ import (
 type Scope struct {
 	// XID is the global transaction whose rollback undoes the work.
 	XID string
+	// Caller is the function or handler whose receipt covers the work. It may be nil.
+	Caller *inflight.Scope
 	// LocksOnly marks work outside of global transactions that respects their locks. It takes images too, but makes no
 	// branch: before it commits, it asks whether its rows are free. No branch can register them in between, because it
 	// would have to change them first.
@@ -25,7 +28,7 @@ func (s Scope) Protected() bool { return s != Scope{} }
 
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
-		return Scope{XID: x}
+		return Scope{XID: x, Caller: inflight.ScopeOf(ctx)}
 	}
 	respect, set := sqlctx.GlobalLocks(ctx)
 	return Scope{LocksOnly: respect || !set && s.GlobalLocks}

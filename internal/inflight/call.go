@@ -1,0 +1,99 @@
+package inflight
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Call is a call from a scope to another service. Its work counts only after Accept or Unverified.
+type Call struct {
+	// Call is what the request carries.
+	ext.Call
+	scope *Scope
+	// receipt and answered are guarded by scope.mu.
+	receipt  ext.Receipt
+	answered bool
+}
+
+// NewCall begins a call in the transaction of ctx.
+func NewCall(ctx context.Context) *Call {
+	s := ScopeOf(ctx)
+	c := &Call{Call: ext.Call{XID: xid.FromContext(ctx), Checked: s.Checked()}}
+	if t := xid.BranchType(ctx); t != xid.TypeAT {
+		c.BranchType = t
+	}
+	if s == nil {
+		return c
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.calls++
+	if s.id != 0 {
+		c.scope, c.Path = s, s.call.Path+strconv.FormatUint(s.calls, 36)+"."
+		if len(c.Path) > ext.MaxPath {
+			c.Path = s.call.Path
+		}
+	}
+	return c
+}
+
+// Accept makes r a part of the scope's receipt, in place of what the call had contributed.
+func (c *Call) Accept(r ext.Receipt) {
+	s := c.scope
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !c.answered {
+		s.answered = append(s.answered, c)
+	}
+	c.receipt, c.answered = r, true
+}
+
+// Unverified records a success without a receipt.
+func (c *Call) Unverified() { c.Accept(ext.Receipt{Unverified: []string{c.Path}}) }
+
+// Withdraw undoes Accept and Unverified.
+func (c *Call) Withdraw() { c.Accept(ext.Receipt{}) }
+
+// Receipt returns the receipt of a scope that goes on. It also covers the branches that the scope itself will register.
+func (s *Scope) Receipt() ext.Receipt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.receipt(s.id != 0)
+}
+
+func (s *Scope) receipt(listed bool) ext.Receipt {
+	r := ext.Receipt{Transaction: xid.ID(s.call.XID)}
+	if listed {
+		r.Scopes = append(r.Scopes, ext.Work{Scope: s.id, Branches: s.branches})
+	}
+	for _, c := range s.answered {
+		r.Scopes = append(r.Scopes, c.receipt.Scopes...)
+		r.Unverified = append(r.Unverified, c.receipt.Unverified...)
+		r.Folded.Count += c.receipt.Folded.Count
+		r.Folded.Sum += c.receipt.Folded.Sum
+	}
+	// A cache may have given one reply twice.
+	slices.SortFunc(r.Scopes, func(a, b ext.Work) int { return cmp.Compare(a.Scope, b.Scope) })
+	r.Scopes = slices.CompactFunc(r.Scopes, func(a, b ext.Work) bool { return a.Scope == b.Scope })
+	// Scopes without a branch so far cannot be folded, so they get the room first.
+	slices.SortFunc(r.Scopes, func(a, b ext.Work) int { return cmp.Compare(a.Branches, b.Branches) })
+	return r
+}
+
+type acceptErrorsKey struct{}
+
+// AcceptErrors returns a context whose calls accept the receipts of error replies, too.
+func AcceptErrors(ctx context.Context) context.Context {
+	return context.WithValue(ctx, acceptErrorsKey{}, true)
+}
+
+// AcceptsErrors reports whether ctx comes from AcceptErrors.
+func AcceptsErrors(ctx context.Context) bool { return ctx.Value(acceptErrorsKey{}) != nil }

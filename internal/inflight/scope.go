@@ -1,0 +1,171 @@
+package inflight
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Scope is one execution of code in a global transaction: the initiator's, or one run of a handler. It collects the
+// receipt of that execution. Code that has joined by the XID alone has the nil scope, whose methods collect nothing.
+type Scope struct {
+	// call is the one that the scope serves. The initiator's has no path.
+	call ext.Call
+	// id is 0 if the initiator takes no receipts.
+	id uint64
+
+	mu sync.Mutex
+	// marked: a request key has the scope's mark, so a branch may exist even if none is counted.
+	marked   bool
+	branches uint64
+	calls    uint64
+	answered []*Call
+	writes   map[*Op]struct{}
+	tasks    int
+	// tasksDone is closed when tasks returns to 0 or the scope fails. It is nil until the first task.
+	tasksDone chan struct{}
+	err       error
+	ended     bool
+}
+
+// ContextKey is the key of a handler's scope. It is a string for the same reason as xid.ContextKey.
+const ContextKey = "github.com/qiao-tx/qiao/internal/inflight"
+
+func newID() uint64 { return max(rand.Uint64(), 1) }
+
+// Enter returns the context and the scope for a handler of call. The caller must End the scope.
+func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
+	s := &Scope{call: call}
+	if call.Path != "" {
+		s.id = newID()
+	}
+	return s.Bind(ctx), s
+}
+
+// Bind returns a context whose work in the scope's transaction belongs to the scope.
+func (s *Scope) Bind(ctx context.Context) context.Context {
+	return context.WithValue(ctx, ContextKey, s) //lint:ignore SA1029 the key is the path of this package
+}
+
+// ScopeOf returns the handler's scope in the transaction of ctx, or else the initiator's if that is this process.
+func ScopeOf(ctx context.Context) *Scope {
+	x := xid.FromContext(ctx)
+	if x == "" {
+		return nil
+	}
+	if s, _ := ctx.Value(ContextKey).(*Scope); s != nil && s.call.XID == x {
+		return s
+	}
+	if g := find(x); g != nil {
+		return g.Scope()
+	}
+	return nil
+}
+
+// Checked reports whether the transaction refuses hazards.
+func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
+
+// Mark returns the end of the request key for a new branch.
+func (s *Scope) Mark() string {
+	if s == nil || s.id == 0 {
+		return ""
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended && s.call.Path != "" { // the reply has left, so the branch must become an orphan
+		return ext.Mark{Scope: newID(), Path: s.call.Path}.String()
+	}
+	s.marked = true
+	return ext.Mark{Scope: s.id, Path: s.call.Path}.String()
+}
+
+// Registered counts a branch that the coordinator has confirmed, and whose request key has the scope's mark.
+func (s *Scope) Registered() {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.branches++
+	}
+}
+
+// StartWrite is the function [StartWrite] for a write of the scope, which End then sees.
+func (s *Scope) StartWrite(xid, what string) (*Op, error) {
+	op, err := StartWrite(xid, what)
+	if s == nil {
+		return op, err
+	}
+	s.mu.Lock()
+	failed := s.err != nil
+	if err == nil {
+		if op == nil {
+			op = &Op{what: what}
+		}
+		if s.writes == nil {
+			s.writes = make(map[*Op]struct{})
+		}
+		op.scope, s.writes[op] = s, struct{}{}
+	}
+	s.mu.Unlock()
+	if err != nil && !failed { // a rollback loses nothing
+		hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: what + " was refused, because the commit had been requested"})
+	}
+	return op, err
+}
+
+// Fail makes Wait and End return err, unless the scope has failed before.
+func (s *Scope) Fail(err error) {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.fail(err)
+	}
+}
+
+func (s *Scope) fail(err error) {
+	if s.err == nil && err != nil && s.tasks > 0 {
+		close(s.tasksDone)
+	}
+	s.err = cmp.Or(s.err, err)
+}
+
+// Idle reports whether the scope has had no branch, call or task.
+func (s *Scope) Idle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.marked && s.branches == 0 && s.calls == 0 && s.tasksDone == nil
+}
+
+// End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
+func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
+	if s == nil {
+		return ext.Receipt{}, nil
+	}
+	s.mu.Lock()
+	err := s.wait(ctx)
+	s.ended = true
+	receipt, running := s.receipt(s.marked), ""
+	for op := range s.writes {
+		if !op.aborted() {
+			running = op.what
+		}
+	}
+	s.mu.Unlock()
+	if err != nil || running == "" {
+		return receipt, err
+	}
+	cause := running + " was still running when the function or handler returned"
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: cause})
+	if s.call.Checked {
+		err = fmt.Errorf("%s: %w", cause, errUndeclared)
+	}
+	return receipt, err
+}
+
+var errUndeclared = errors.New("wait for it, or start it with tm.Go")

@@ -1,0 +1,41 @@
+package ext
+
+// Hazard is a sign that a transaction may not be atomic.
+type Hazard struct {
+	Kind HazardKind
+	// XID is empty if the hazard concerns no single transaction.
+	XID string
+	// Cause says what was seen.
+	Cause string
+}
+
+// HazardKind is a hazard's name in logs and metrics.
+type HazardKind string
+
+// The kinds of hazard.
+const (
+	HazardOrphan         HazardKind = "orphan-branch"
+	HazardLostBranch     HazardKind = "lost-branch"
+	HazardLostXID        HazardKind = "lost-xid"
+	HazardMissingReceipt HazardKind = "missing-receipt"
+	HazardLateWrite      HazardKind = "late-write"
+	HazardUnchecked      HazardKind = "unchecked-commit"
+	HazardAlreadyUndone  HazardKind = "already-undone"
+	HazardTwoNames       HazardKind = "two-names"
+	HazardFailover       HazardKind = "database-failover"
+)
+
+var remedies = map[HazardKind]string{
+	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
+	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
+	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
+	HazardMissingReceipt: "add Qiao's middleware to the called service, and undo what it has written outside of the transaction",
+	HazardLateWrite:      "finish all writes before the function or handler returns, or start them with tm.Go; if the transaction committed without the write, redo it",
+	HazardUnchecked:      "upgrade every node of the coordinator",
+	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",
+	HazardTwoNames:       "give all services of the database the same ResourceID",
+	HazardFailover:       "check the transactions that ended shortly before; use synchronous replication",
+}
+
+// Remedy says what to do about hazards of this kind.
+func (k HazardKind) Remedy() string { return remedies[k] }
