@@ -16,3 +16,12 @@ func WithoutOrigin(applicationData string) string {
 	}
 	return applicationData
 }
+
+// LocksOnlyData is the application data of an AT branch that only holds row locks, and never has an undo record. It is
+// Guarded and has no origin, so any service on the database can finish it.
+const LocksOnlyData = `{"qiao-locks-only":true,"qiao-guarded":true}`
+
+// LocksOnly reports whether a branch was registered with LocksOnlyData.
+func LocksOnly(applicationData string) bool {
+	return strings.Contains(applicationData, `"qiao-locks-only":true`)
+}
