@@ -309,6 +309,9 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 	if !t.commitSent.Load() {
 		if err := t.prepare(ctx); err != nil {
 			err = errors.Join(err, t.rollback(ctx, err))
+			if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) { // as for the error of Run's function
+				err = errors.Join(err, t.conflict)
+			}
 			t.committed(ctx, err)
 			return err
 		}

@@ -10,6 +10,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// ErrTask wraps the error of a task.
+var ErrTask = errors.New("a function of tm.Go failed")
+
 var errEnded = errors.New("tm.Go was called after the function or handler had returned")
 
 // Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
@@ -52,7 +55,7 @@ func (s *Scope) endTask(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
-		s.fail(fmt.Errorf("a function of tm.Go failed: %w", err))
+		s.fail(fmt.Errorf("%w: %w", ErrTask, err))
 	}
 	if s.tasks--; s.tasks == 0 && s.err == nil {
 		close(s.tasksDone)

@@ -1,0 +1,82 @@
+package inflight
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+const theXID = "tc:8091:42"
+
+func serve(t *testing.T, path string) (context.Context, *Scope) {
+	return Enter(xid.NewContext(t.Context(), theXID), ext.Call{XID: theXID, Path: path, Checked: true})
+}
+
+func TestAReceiptHasTheAcceptedWork(t *testing.T) {
+	ctx, s := serve(t, "3.")
+	mark, _ := ext.ParseMark(s.Mark())
+	s.Registered()
+	accepted := ext.Work{Scope: 7, Branches: 2}
+	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}, Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"3.1.1."}})
+	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}})
+	NewCall(ctx) // its reply is lost
+	NewCall(ctx).Unverified()
+	broken := NewCall(ctx)
+	broken.Accept(ext.Receipt{Scopes: []ext.Work{{Scope: 8, Branches: 1}}})
+	broken.Withdraw()
+
+	r, err := s.End(ctx)
+	require.NoError(t, err)
+	assert.Equal(t, ext.Receipt{
+		Transaction: 42, Scopes: []ext.Work{{Scope: mark.Scope, Branches: 1}, accepted},
+		Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"3.1.1.", "3.4."},
+	}, r)
+
+	late, ok := ext.ParseMark(s.Mark())
+	assert.True(t, ok)
+	assert.NotEqual(t, mark.Scope, late.Scope, "the receipt does not cover a write after the reply")
+	assert.ErrorIs(t, s.Go(ctx, nil), errEnded)
+}
+
+func TestEachRunOfAHandlerHasItsOwnMark(t *testing.T) {
+	_, first := serve(t, "1.")
+	_, second := serve(t, "1.")
+	assert.NotEqual(t, first.Mark(), second.Mark())
+}
+
+func TestNothingIsMarkedIfTheInitiatorTakesNoReceipts(t *testing.T) {
+	ctx, s := serve(t, "")
+	assert.Empty(t, s.Mark())
+	assert.Empty(t, NewCall(ctx).Path)
+}
+
+func TestAScopeEndsAtAnotherTransaction(t *testing.T) {
+	ctx, _ := serve(t, "1.")
+	assert.Nil(t, ScopeOf(xid.NewContext(ctx, "tc:8091:43")))
+	assert.Nil(t, ScopeOf(xid.NewContext(ctx, "")))
+}
+
+func TestAPathSurvivesAnyNumberOfHops(t *testing.T) {
+	path := "1."
+	for range 100 {
+		ctx, _ := serve(t, path)
+		path = ext.ParseCall(NewCall(ctx).String()).Path
+	}
+	assert.Len(t, path, ext.MaxPath)
+}
+
+func TestOnlyAWriteThatMayStillCommitFailsTheReply(t *testing.T) {
+	for _, ctxErr := range []error{nil, context.Canceled} {
+		ctx, s := serve(t, "1.")
+		op, err := s.StartWrite(theXID, "the credit")
+		require.NoError(t, err)
+		op.AbortsWith(func() error { return ctxErr })
+		_, err = s.End(ctx)
+		assert.Equal(t, ctxErr == nil, err != nil)
+	}
+}
