@@ -48,12 +48,17 @@ type request struct {
 	keptFor time.Duration
 }
 
+// nodeOf returns the address of the node that has begun a transaction, or "".
+func nodeOf(x string) (node string) {
+	if address, _, err := xid.Parse(x); err == nil {
+		node, _ = naming.FromSeata(address) // what is no address matches no node
+	}
+	return node
+}
+
 // choose returns the criteria for the link of the attempt after last.
 func (r request) choose(last *link, v retryDecision) criteria {
-	c := criteria{avoid: last}
-	if address, _, err := xid.Parse(r.xid); err == nil {
-		c.address, _ = naming.FromSeata(address) // what is no address matches no node
-	}
+	c := criteria{avoid: last, address: nodeOf(r.xid)}
 	switch {
 	case kindOf(r.message) == kindBegin:
 		c.fits = func(l *link) bool { return !l.leaving }

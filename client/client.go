@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/claim"
+	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
@@ -26,6 +27,7 @@ type Client struct {
 	resources *rm.Manager
 	pool      *pool
 	phaseTwo  *dispatcher
+	hazards   reporter
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]
@@ -72,7 +74,8 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.tm = tm.NewManager(transactions{c}, cfg.TM)
 	c.setTimeouts(cfg)
-	phaseTwo := phasetwo.NewContext(running, phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
+	c.startReporter(running)
+	phaseTwo := phasetwo.NewContext(hazard.NewContext(running, &c.hazards.Client), phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
 	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwo, conn, r) }
 	claim.Serve(running, branches{c}.claim)
 	c.spawn(func() { c.watchNodes(running) })
@@ -117,6 +120,7 @@ func (c *Client) Close(ctx context.Context) error {
 	if late := c.phaseTwo.drain(ctx); late != nil && err == nil {
 		err = fmt.Errorf("phase-two orders are still running: %w", late)
 	}
+	c.flushHazards(ctx)
 	if late := c.disconnectWithin(ctx); err == nil {
 		err = late
 	}

@@ -17,6 +17,7 @@ const (
 	HeadCode         = "qiao-code"
 	HeadCompared     = "qiao-compared"
 	HeadConflict     = "qiao-conflict"
+	HeadCount        = "qiao-count"
 	HeadDatabases    = "qiao-databases"
 	HeadDeadlock     = "qiao-deadlock"
 	HeadDelivery     = "qiao-delivery"

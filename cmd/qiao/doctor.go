@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -32,7 +33,7 @@ func newDoctorCommand() *cobra.Command {
 		Short: "Look for problems of servers, services and databases, and say what to do",
 		Long: `doctor asks a running server, and through it the other nodes: whether they are ready,
 whether their clocks agree, which services do not answer though transactions wait for
-them, and what waits for an operator. With --config it checks a server's settings and
+them, what waits for an operator, and which hazards were reported. With --config it checks a server's settings and
 the disk of its data directory, and asks that server or its cluster; with --dsn, whether a service's database can take part
 in AT transactions, which of its tables AT refuses, whether another cluster of coordinators uses it,
 which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
@@ -112,6 +113,10 @@ func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
 				mark = "NOTE    "
 			}
 			fmt.Fprintf(out, "%s%s: %s\n", mark, display.Escape(f.Check), display.Escape(f.Found))
+			for _, e := range f.Examples {
+				fmt.Fprintf(out, "        %s %s %s: %s\n", e.At.Format(time.RFC3339),
+					display.Escape(cmp.Or(e.Application, "-")), display.Escape(cmp.Or(e.XID, "-")), display.Escape(e.Cause))
+			}
 			if f.Remedy != "" {
 				fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))
 			}

@@ -174,6 +174,11 @@ func (v *view) text(out io.Writer, s *snapshot) {
 		}
 		fmt.Fprintf(out, "%s\twarning\t%s: %s\n", about, display.Escape(w.Found), display.Escape(w.Remedy))
 	}
+	for _, h := range o.Hazards {
+		if h.Active {
+			fmt.Fprintf(out, "hazards\t%d\t%s: see qiao doctor\n", h.Count, display.Escape(h.Kind))
+		}
+	}
 	for _, away := range o.Away {
 		fmt.Fprintf(out, "\nservice away\t%s\t%d waiting for %s: %s\n", display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
 	}

@@ -19,6 +19,7 @@ const (
 	CanClaim                                // The node serves Claim.
 	CanHTTP                                 // The node serves transactions over HTTP. Only other nodes are told.
 	CanInquire                              // The client answers an Inquiry.
+	CanReport                               // The node serves ReportHazard.
 
 	// Extended means that the peer reads head maps.
 	Extended
@@ -26,7 +27,7 @@ const (
 	Listed
 )
 
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards"}
 
 // What this release supports.
 const (

@@ -1,5 +1,10 @@
 package ext
 
+import (
+	"maps"
+	"slices"
+)
+
 // Hazard is a sign that a transaction may not be atomic.
 type Hazard struct {
 	Kind HazardKind
@@ -23,6 +28,8 @@ const (
 	HazardAlreadyUndone  HazardKind = "already-undone"
 	HazardTwoNames       HazardKind = "two-names"
 	HazardFailover       HazardKind = "database-failover"
+	// HazardOther stands for the kinds of later releases.
+	HazardOther HazardKind = "other"
 )
 
 var remedies = map[HazardKind]string{
@@ -35,7 +42,11 @@ var remedies = map[HazardKind]string{
 	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",
 	HazardTwoNames:       "give all services of the database the same ResourceID",
 	HazardFailover:       "check the transactions that ended shortly before; use synchronous replication",
+	HazardOther:          "see the log of the application, whose SDK is newer than this server",
 }
+
+// HazardKinds lists all kinds.
+func HazardKinds() []HazardKind { return slices.Sorted(maps.Keys(remedies)) }
 
 // Remedy says what to do about hazards of this kind.
 func (k HazardKind) Remedy() string { return remedies[k] }

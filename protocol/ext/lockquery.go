@@ -13,17 +13,18 @@ type Op string
 
 // The operations. Each has a type of the same name.
 const (
-	OpAskSharing  Op = protocol.HeadSharing
-	OpClaim       Op = protocol.HeadDelivery
-	OpRelease     Op = protocol.HeadRelease
-	OpReserve     Op = protocol.HeadReserve
-	OpCheckTables Op = protocol.HeadTables
-	OpCheckRows   Op = ""
+	OpAskSharing   Op = protocol.HeadSharing
+	OpClaim        Op = protocol.HeadDelivery
+	OpRelease      Op = protocol.HeadRelease
+	OpReserve      Op = protocol.HeadReserve
+	OpCheckTables  Op = protocol.HeadTables
+	OpReportHazard Op = protocol.HeadHazard
+	OpCheckRows    Op = ""
 )
 
 // OpOf returns the operation of a lock query.
 func OpOf(h Head) Op {
-	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables} {
+	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpReportHazard} {
 		if h[string(op)] != "" {
 			return op
 		}
@@ -127,6 +128,28 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 		}
 	}
 	return e
+}
+
+// ReportHazard tells a node of a sign that the transaction of the XID may not be atomic. The XID may be empty, and there
+// are no resource and rows. The node counts the report itself, and does not forward it.
+type ReportHazard struct {
+	// The kind, as in the metric `qiao_hazards_total`. One that the node does not know counts as `other`.
+	Kind HazardKind `head:"qiao-hazard"`
+	// What was seen, for people. The node keeps 1,000 bytes.
+	Cause string `head:"qiao-cause"`
+	// How many hazards of the kind this example stands for. The default is 1.
+	Count int `head:"qiao-count"`
+}
+
+// Head encodes e.
+func (e ReportHazard) Head() Head {
+	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(int64(e.Count), e.Count > 1))
+}
+
+// ParseReportHazard decodes h.
+func ParseReportHazard(h Head) ReportHazard {
+	n, _ := parseNumber(h[protocol.HeadCount], 32)
+	return ReportHazard{HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCause], max(int(n), 1)}
 }
 
 // CheckRows is Seata's own lock query. The answer is lockable unless another transaction holds one of the rows, which a

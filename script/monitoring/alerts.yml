@@ -48,6 +48,15 @@ groups:
         annotations:
           summary: 'somebody has to act on a warning about {{ $labels.instance }} or its services, such as a disk that fills, a certificate that expires, or one database under two names'
           remedy: 'qiao doctor'
+      # The second part finds what a server has counted before its first scrape.
+      - alert: QiaoHazard
+        expr: >-
+          sum by (namespace, job, kind) (increase(qiao_hazards_total[1h]) > 0
+          or qiao_hazards_total > 0 and ignoring (kind) time() - process_start_time_seconds < 3600)
+        labels: {severity: warning}
+        annotations:
+          summary: 'transactions may not be atomic: {{ $labels.kind }}'
+          remedy: 'qiao doctor'
       - alert: QiaoNoLeader
         expr: max by (namespace, job) (qiao_cluster_has_leader) == 0
         for: 15s

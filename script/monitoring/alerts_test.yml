@@ -1,6 +1,24 @@
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 tests:
+  - interval: 1m
+    input_series:
+      - {series: 'qiao_hazards_total{job="tc", kind="lost-xid"}', values: '0x150'}
+      - {series: 'qiao_hazards_total{job="tc", kind="lost-branch"}', values: '1x150'}
+      - {series: 'qiao_hazards_total{job="tc", kind="late-write"}', values: '0x70 1x80'}
+      - {series: 'process_start_time_seconds{job="tc"}', values: '0x150'}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: QiaoHazard
+        exp_alerts:
+          - exp_labels: {job: tc, kind: lost-branch, severity: warning}
+            exp_annotations: {summary: 'transactions may not be atomic: lost-branch', remedy: 'qiao doctor'}
+      - eval_time: 72m
+        alertname: QiaoHazard
+        exp_alerts:
+          - exp_labels: {job: tc, kind: late-write, severity: warning}
+            exp_annotations: {summary: 'transactions may not be atomic: late-write', remedy: 'qiao doctor'}
+      - {eval_time: 135m, alertname: QiaoHazard, exp_alerts: []}
   # The Prometheus operator gives releases of one name the same job in every namespace.
   - interval: 15s
     input_series:

@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -27,6 +28,9 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 		BeginTimes:  timesOf(counts.BeginTimes),
 		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.blocking(ctx, &trouble)), TimeOuts: timeOuts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
 		HotRows: trouble.HotRows, Warnings: []operator.Warning{},
+	}
+	if s.cfg.Hazards != nil {
+		o.Hazards = s.cfg.Hazards.Recent()
 	}
 	if s.cfg.Notices != nil {
 		o.Notices = s.cfg.Notices()
@@ -128,6 +132,7 @@ func add(o, part *operator.Overview) {
 	o.Lingering = max(o.Lingering, part.Lingering)       // only the leader of a cluster sees them
 	o.ForOperator = max(o.ForOperator, part.ForOperator) // each finds most of them at its start
 	o.Notices = append(o.Notices, part.Notices...)
+	o.Hazards = hazards.Merge(o.Hazards, part.Hazards...)
 	for _, w := range part.Warnings {
 		if w.Node != "" || !slices.Contains(o.Warnings, w) { // all servers may warn of a service
 			o.Warnings = append(o.Warnings, w)

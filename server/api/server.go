@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/build"
 	"github.com/qiao-tx/qiao/server/accounts"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/history"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -65,6 +66,8 @@ type Config struct {
 	Warnings func() []operator.Warning
 	// Notices are the faults of this server that cannot affect a transaction. It may be nil.
 	Notices func() []operator.Warning
+	// Hazards are those that this server has learned of. It may be nil.
+	Hazards *hazards.Recorder
 	// History has the finished transactions; nil: none are kept.
 	History *history.History
 	// Backup writes down what the store holds; nil where a database has the store.

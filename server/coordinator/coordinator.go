@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -50,6 +51,8 @@ type Config struct {
 	Arbiter func(from Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) bool
 	// Recorder, if not nil, learns of the transactions that this Coordinator ends.
 	Recorder Recorder
+	// Hazards is the node's record of hazards. Without it they are only logged.
+	Hazards *hazards.Recorder
 	// Address is host:port, the first part of the XIDs begun here.
 	Address string
 	// WorkerID, 0 to 1023, keeps the ids of nodes apart.
@@ -104,6 +107,9 @@ func (cfg Config) withDefaults() (Config, error) {
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = time.Now
+	}
+	if cfg.Hazards == nil {
+		cfg.Hazards = hazards.New(cfg.Logger, cfg.Clock)
 	}
 	setDefault(&cfg.PollEvery, 100*time.Millisecond)
 	setDefault(&cfg.AnswerTimeout, 15*time.Second)

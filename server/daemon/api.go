@@ -14,7 +14,7 @@ func (s *coordinatorServer) apiConfig(address string) api.Config {
 	a := api.Config{
 		Address: address, Store: s.store, Coordinator: s.decider, Peers: s.peers, Nodes: s.nodes, Ready: s.ready,
 		Build: build.Read(), Place: s.storePlace, Logger: s.logger, Dial: nodeDialer(s.certificates),
-		Backup: s.backups(), Warnings: s.warnings, Notices: s.notices, History: s.history,
+		Backup: s.backups(), Warnings: s.warnings, Notices: s.notices, Hazards: s.hazards, History: s.history,
 		Accounts: s.accounts, Secure: s.cfg.TLS.On(), Settings: s.settings, DistrustLoopback: s.cfg.DistrustLoopback,
 	}
 	if s.cfg.SignOn.Issuer != "" {

@@ -30,6 +30,7 @@ import (
 	"github.com/qiao-tx/qiao/server/console"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/gateway"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/history"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -61,6 +62,7 @@ type coordinatorServer struct {
 	cfg     config.Config // at the start
 	inForce atomic.Pointer[Change]
 	machine atomic.Pointer[txn.Machine]
+	hazards *hazards.Recorder
 	// origin is Parts.Origin.
 	origin func(key string) string
 	// configured is Parts.Warnings.
@@ -217,6 +219,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 	s := &coordinatorServer{
 		cfg: cfg, address: address, logger: logger, store: store, storePlace: opened.Place, peers: peers.New(logger), certificates: certificates, programs: known,
 		served: make(chan error, len(listeners)), origin: with.Origin, configured: with.Warnings, callbacks: callbacks,
+		hazards: hazards.New(logger, time.Now),
 	}
 	s.inForce.Store(&Change{cfg, with.Origin})
 	machine := machineOf(&cfg)
@@ -258,7 +261,7 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	cfg := &s.cfg
 	base := coordinator.Config{
 		Store: s.store, Sole: opened.Sole, Dispatcher: dispatcher{s.peers, s}, Address: addressInXIDs(address), WorkerID: opened.WorkerID, Worker: opened.Worker, Logger: s.logger,
-		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine, Recorder: s.openHistory(&opened),
+		AnswerTimeout: cfg.AnswerTimeout, Current: &s.machine, Recorder: s.openHistory(&opened), Hazards: s.hazards,
 	}
 	if opened.Node != nil {
 		s.joinCluster(opened.Node, base, address)
@@ -350,7 +353,7 @@ func (s *coordinatorServer) gatewayConfig() gateway.Config {
 		MaxConnections: cfg.MaxConnections, MaxRequests: cfg.MaxRequests,
 		MaxApplicationRequests: cfg.MaxApplicationRequests, OverloadLatency: cfg.OverloadLatency,
 		FirstBytesTimeout: cfg.FirstBytesTimeout, ReadIdleTimeout: cfg.ReadIdleTimeout,
-		BatchResponses: cfg.BatchResponses,
+		BatchResponses: cfg.BatchResponses, Hazards: s.hazards,
 	}
 	if store, ok := s.store.(interface{ Behind() time.Duration }); ok {
 		g.StoreBehind = store.Behind

@@ -5,6 +5,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/qiao-tx/qiao/internal/build"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/peers"
@@ -21,6 +22,14 @@ func (s *Server) newMetrics() *prometheus.Registry {
 		buildInfo(s.cfg.Build),
 	)
 	r.MustRegister(s.cfg.Collectors...)
+	if s.cfg.Hazards != nil {
+		for _, kind := range ext.HazardKinds() {
+			r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+				Name: "qiao_hazards_total", Help: "Signs that a transaction may not be atomic, by kind; qiao doctor gives the latest.",
+				ConstLabels: prometheus.Labels{"kind": string(kind)},
+			}, func() float64 { return float64(s.cfg.Hazards.Total(kind)) }))
+		}
+	}
 	return r
 }
 

@@ -24,6 +24,7 @@ import (
 	"github.com/qiao-tx/qiao/server/cluster"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/credentials"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/peers"
 	"github.com/qiao-tx/qiao/storage"
@@ -61,6 +62,8 @@ type Config struct {
 	Standing func() any
 	// Topology is for clients of Seata's raft registry, and must not block; nil serves none.
 	Topology func() Topology
+	// Hazards takes the reports of clients; nil asks for none.
+	Hazards *hazards.Recorder
 	// Collectors are metrics beside the server's own.
 	Collectors []prometheus.Collector
 	// TLS is how connections are encrypted; the zero is a port without TLS.

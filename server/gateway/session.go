@@ -105,8 +105,16 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	} else if action, ok := actionOfConsumer(id, m); ok { // with credentials, no application may have another's actions ended
 		from.ClientID = s.channel.Provider(action)
 	}
-	if _, query := m.(*protocol.GlobalLockQuery); query && ext.OpOf(head) == ext.OpReserve {
-		s.reserver = from.ClientID
+	if query, ok := m.(*protocol.GlobalLockQuery); ok {
+		switch op := ext.OpOf(head); {
+		case op == ext.OpReserve:
+			s.reserver = from.ClientID
+		case op == ext.OpReportHazard && s.server.cfg.Hazards != nil: // it needs neither a leader nor the store
+			r := ext.ParseReportHazard(head)
+			s.server.cfg.Hazards.Add(id.ApplicationID, ext.Hazard{Kind: r.Kind, XID: query.XID, Cause: r.Cause}, r.Count)
+			reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, nil)
+			return true
+		}
 	}
 	return s.server.request(from, m, head, reply, id)
 }
@@ -164,7 +172,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
 	sharedStore := s.server.cfg.Mesh != nil && s.server.cfg.Store == nil // other nodes, and no log among them
-	head := welcome(r, ext.Node|ext.ReserveFirst.If(sharedStore), "")
+	head := welcome(r, ext.Node|ext.ReserveFirst.If(sharedStore)|ext.CanReport.If(s.server.cfg.Hazards != nil), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
 	if unnamed {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)

@@ -50,6 +50,8 @@ type Overview struct {
 	Warnings []Warning `json:"warnings"`
 	// Notices are faults that cannot affect a transaction, such as a missing history table. They raise no alert.
 	Notices []Warning `json:"notices,omitempty"`
+	// Hazards are the signs of the last day that transactions may not be atomic, by kind.
+	Hazards []Hazards `json:"hazards,omitempty"`
 }
 
 // TimeOuts are global transactions that were rolled back in the last minutes because they took too long.

@@ -2,6 +2,7 @@
 
 import { consequences } from "./words/consequences.js";
 import { en } from "./words/en.js";
+import { remedies } from "./words/hazards.js";
 import { inChinese } from "./words/reasons.js";
 import { zh } from "./words/zh.js";
 
@@ -62,6 +63,12 @@ export const consequence = (said) =>
  * @param {string} [reason]
  */
 export const translated = (reason = "") => (current === "zh" ? inChinese(reason) : reason);
+
+/**
+ * What to do about hazards, in the language of the page.
+ * @param {operator.Hazards} found
+ */
+export const hazardRemedy = (found) => (current === "zh" && remedies[found.kind]) || found.remedy;
 
 /**
  * What this browser remembers, if it may remember anything.

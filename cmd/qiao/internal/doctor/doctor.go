@@ -19,6 +19,8 @@ type Finding struct {
 	// Table and Statements say what AT refuses.
 	Table      string   `json:"table,omitempty"`
 	Statements []string `json:"statements,omitempty"`
+	// Examples are the latest hazards of a kind.
+	Examples []operator.Hazard `json:"examples,omitempty"`
 }
 
 // Config says what to check.

@@ -47,6 +47,7 @@ func (d *doctor) checkServers(ctx context.Context) {
 	for _, n := range o.Notices {
 		d.note("server "+n.Node, n.Found, n.Remedy)
 	}
+	d.checkHazards(o.Hazards)
 	stuck := d.checkStuck(ctx, &o)
 	if o.Lingering > 0 {
 		d.note("transactions", fmt.Sprintf("they take long, or a service hangs: %d have used up half of their time without a decision", o.Lingering),

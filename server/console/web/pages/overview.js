@@ -3,7 +3,7 @@ import { beginTime, chart, growth, keptMinutes, level } from "../chart.js";
 import { age, number } from "../format.js";
 import { empty, facts, section, since, status, table, text, transactionAddress, xid } from "../parts.js";
 import { h } from "../view.js";
-import { named, t, translated } from "../words.js";
+import { hazardRemedy, named, t, translated } from "../words.js";
 
 /** @type {import("../main.js").Page<{ connected: operator.Service[], members: operator.Member[] }>} */
 export const overview = {
@@ -57,11 +57,20 @@ function attention(seen) {
         h("p", null, t("awayWaiting", { n: number(away.transactions) }), " ", h("a", { href: transactionAddress(away.xid) }, t("example"))))),
     seen.nodes.filter((n) => n.problem).map((n) =>
       h("li", { key: `node ${n.address}`, class: "notice trouble" }, h("b", null, t("nodeProblem", { node: n.address })), " ", text(n.problem))),
+    (seen.hazards ?? []).map(hazards),
     [...seen.warnings, ...(seen.notices ?? [])].map((w) =>
       h("li", { key: `warning ${w.node} ${w.found}`, class: "notice waiting" }, w.node && h("b", null, t("nodeProblem", { node: w.node }), " "), text(w.found), h("p", null, text(w.remedy)))),
   ].flat().filter(Boolean);
   return notices.length > 0 ? h("ul", { class: "notices" }, notices) : h("p", { class: "notice done" }, t("calm"));
 }
+
+/** @param {operator.Hazards} found */
+const hazards = (found) =>
+  h("li", { key: `hazard ${found.kind}`, class: found.active ? "notice trouble" : "notice waiting" },
+    h("b", null, text(t("hazards", { kind: found.kind, n: number(found.count) }))),
+    found.examples.map((e) =>
+      h("p", null, since(e.at), " ", text(e.application), " ", e.xid && h("a", { href: transactionAddress(e.xid) }, text(e.xid)), " ", text(e.cause))),
+    h("p", null, text(hazardRemedy(found))));
 
 /** @param {operator.Overview} seen */
 const isReady = (seen) => seen.ready === "" || seen.ready === "ok";

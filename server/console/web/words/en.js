@@ -46,6 +46,7 @@ export const en = {
   "showThem": "Show them",
   "operatorWaiting": "Transactions that wait for an operator: {n}",
   "othersBlocked": "Transactions without a decision that keep others waiting for their rows: {n}",
+  "hazards": "Signs that a transaction may not be atomic ({kind}): {n}",
   "lingering": "Transactions that have used up half of their time without a decision: {n}",
   "nodeProblem": "Node {node}",
 

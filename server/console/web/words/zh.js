@@ -47,6 +47,7 @@ export const zh = {
   "showThem": "查看",
   "operatorWaiting": "待人工处理的事务数：{n}",
   "othersBlocked": "尚未决定、其锁定的行阻塞其他事务的事务数：{n}",
+  "hazards": "事务可能不满足原子性的迹象（{kind}）：{n}",
   "lingering": "已用去一半时限仍未决定的事务数：{n}",
   "nodeProblem": "节点 {node}",
 

@@ -1,0 +1,87 @@
+package hazard
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// Examples is how many hazards of one kind are logged in a minute, queued, or shown. Further ones are only counted.
+const Examples = 5
+
+// Counted is an example that stands for Count hazards of its kind.
+type Counted struct {
+	ext.Hazard
+	Count int
+}
+
+// Limiter limits the rate of log lines for each kind. The zero value is ready for concurrent use.
+type Limiter struct {
+	mu      sync.Mutex
+	windows map[ext.HazardKind]window
+}
+
+type window struct {
+	end             time.Time
+	lines, unlogged int
+}
+
+// Log writes a line unless the limit is reached. Its count includes the hazards that got no line since the last one.
+func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
+	if n := l.admit(now, h); n > 0 {
+		to.WarnContext(ctx, "hazard: a transaction may not be atomic",
+			append([]any{"kind", h.Kind, "xid", h.XID, "cause", h.Cause, "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
+	}
+}
+
+func (l *Limiter) admit(now time.Time, h Counted) (count int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.windows == nil {
+		l.windows = map[ext.HazardKind]window{}
+	}
+	w := l.windows[h.Kind]
+	if !now.Before(w.end) {
+		w.end, w.lines = now.Add(time.Minute), 0
+	}
+	if w.unlogged += h.Count; w.lines < Examples {
+		count, w.unlogged = w.unlogged, 0
+		w.lines++
+	}
+	l.windows[h.Kind] = w
+	return count
+}
+
+// Queue holds unsent reports in bounded space. The zero value is ready for concurrent use.
+type Queue struct {
+	mu      sync.Mutex
+	reports []Counted
+}
+
+// Add queues h or, if there are enough examples of its kind, adds its count to the last of them.
+func (q *Queue) Add(h Counted) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := 0
+	for i := range q.reports {
+		if q.reports[i].Kind != h.Kind {
+			continue
+		}
+		if n++; n == Examples {
+			q.reports[i].Count += h.Count
+			return
+		}
+	}
+	q.reports = append(q.reports, h)
+}
+
+// Take empties the queue, and returns what it held.
+func (q *Queue) Take() (reports []Counted) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	reports, q.reports = q.reports, nil
+	return reports
+}

@@ -1,0 +1,15 @@
+// The remedies of protocol/ext/hazard.go in Chinese, by kind.
+
+/** @type {Record<string, string>} */
+export const remedies = {
+  "orphan-branch": "某次调用被重复执行，或在写入之后失败。如果事务已提交，请修正其数据；设置 tm.Config.Checked 可使这类事务回滚。",
+  "lost-branch": "如果事务已提交，请重做该分支的工作；请使用同步复制。",
+  "lost-xid": "让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID。",
+  "missing-receipt": "为被调用的服务加上 Qiao 的中间件，并撤销它在事务之外写入的内容。",
+  "late-write": "在函数或处理器返回之前完成所有写入，或用 tm.Go 启动它们。如果事务已提交而缺少这次写入，请重做。",
+  "unchecked-commit": "升级协调器的所有节点。",
+  "already-undone": "检查该行，并让全局事务之外的写入方使用 datasource.WithGlobalLocks。",
+  "two-names": "让该数据库的所有服务使用相同的 ResourceID。",
+  "database-failover": "检查切换前不久结束的事务；请使用同步复制。",
+  "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
+};

@@ -1,0 +1,102 @@
+// Package hazards counts and logs the hazards that one node learns of, and keeps recent examples in memory.
+package hazards
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+const (
+	// activeFor equals the range of the alert QiaoHazard.
+	activeFor = time.Hour
+	keptFor   = 24 * time.Hour
+
+	maxName = 100
+)
+
+// Recorder belongs to a node rather than to its coordinator, which ends with a leadership. It is safe for concurrent use.
+type Recorder struct {
+	log   *slog.Logger
+	now   func() time.Time
+	limit hazard.Limiter
+
+	mu     sync.Mutex
+	totals map[ext.HazardKind]uint64
+	recent []operator.Hazards
+}
+
+// New returns an empty Recorder.
+func New(log *slog.Logger, now func() time.Time) *Recorder {
+	return &Recorder{log: log, now: now, totals: map[ext.HazardKind]uint64{}}
+}
+
+// Add records count hazards, of which h is an example.
+func (r *Recorder) Add(application string, h ext.Hazard, count int) {
+	if h.Kind.Remedy() == "" { // clients must not be able to add labels to the metric
+		h.Kind, h.Cause = ext.HazardOther, clip.Ellipsis(string(h.Kind), maxName)+": "+h.Cause
+	}
+	h, application = hazard.Clip(h), clip.Ellipsis(application, maxName)
+	now := r.now().UTC()
+	r.limit.Log(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, "application", application)
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expire(now)
+	r.totals[h.Kind] += uint64(count)
+	r.recent = Merge(r.recent, operator.Hazards{
+		Kind: string(h.Kind), Count: uint64(count), Since: now, Remedy: h.Kind.Remedy(),
+		Examples: []operator.Hazard{{At: now, Application: application, XID: h.XID, Cause: h.Cause}},
+	})
+}
+
+// Total counts the hazards of a kind since the start.
+func (r *Recorder) Total(kind ext.HazardKind) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.totals[kind]
+}
+
+// Recent returns the hazards of the last day, sorted by kind.
+func (r *Recorder) Recent() []operator.Hazards {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.expire(r.now())
+	return Merge(nil, r.recent...)
+}
+
+func (r *Recorder) expire(now time.Time) {
+	for i := range r.recent {
+		h := &r.recent[i]
+		h.Active = now.Sub(h.Examples[0].At) < activeFor
+		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= keptFor })
+	}
+	r.recent = slices.DeleteFunc(r.recent, func(h operator.Hazards) bool { return len(h.Examples) == 0 })
+}
+
+// Merge adds copies of more to all, which is sorted by kind, and returns the result as append does.
+func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards {
+	for _, h := range more {
+		i, found := slices.BinarySearchFunc(all, h.Kind, func(h operator.Hazards, kind string) int { return cmp.Compare(h.Kind, kind) })
+		if !found {
+			all = slices.Insert(all, i, operator.Hazards{Kind: h.Kind, Since: h.Since, Remedy: h.Remedy})
+		}
+		sum := &all[i]
+		sum.Count, sum.Active = sum.Count+h.Count, sum.Active || h.Active
+		if h.Since.Before(sum.Since) {
+			sum.Since = h.Since
+		}
+		examples := slices.Concat(h.Examples, sum.Examples)
+		slices.SortStableFunc(examples, func(a, b operator.Hazard) int { return b.At.Compare(a.At) })
+		sum.Examples = examples[:min(len(examples), hazard.Examples)]
+	}
+	return all
+}

@@ -1,0 +1,26 @@
+package operator
+
+import "time"
+
+// Hazards are the recent signs of one kind that transactions may not be atomic.
+type Hazards struct {
+	Kind string `json:"kind"`
+	// Count is how many there were since Since. It starts again after a day without any.
+	Count uint64    `json:"count"`
+	Since time.Time `json:"since"`
+	// Active means that there was one in the last hour.
+	Active bool   `json:"active"`
+	Remedy string `json:"remedy"`
+	// Examples are the latest of the last day, the newest first.
+	Examples []Hazard `json:"examples"`
+}
+
+// Hazard is one sign that a transaction may not be atomic.
+type Hazard struct {
+	// At is when a node learned of it.
+	At time.Time `json:"at"`
+	// Application has reported it, or has begun the transaction.
+	Application string `json:"application,omitempty"`
+	XID         string `json:"xid,omitempty"`
+	Cause       string `json:"cause"`
+}
