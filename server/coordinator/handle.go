@@ -88,7 +88,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 	case *protocol.GlobalBegin:
 		c.begin(from, m, ext.ParseBegin(head), reply)
 	case *protocol.GlobalCommit:
-		c.commit(from, m, reply)
+		c.commit(from, m, ext.ParseCommit(head), reply)
 	case *protocol.GlobalRollback:
 		c.rollback(from, m, ext.ParseRollback(head), reply)
 	case *protocol.GlobalReport:
@@ -136,7 +136,7 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	if from.overHTTP() {
 		labels = labels.With(storage.LabelClaim, more.Idempotency)
 	}
-	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
+	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 		Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
 	}}
@@ -145,12 +145,13 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 
 // beginRequest is a request to begin a transaction, until it is answered.
 type beginRequest struct {
-	c     *Coordinator
-	event txn.Begin
-	qiao  bool
-	http  bool
-	asked time.Time
-	reply Replier
+	c       *Coordinator
+	event   txn.Begin
+	qiao    bool
+	http    bool
+	checked bool
+	asked   time.Time
+	reply   Replier
 }
 
 func (b *beginRequest) onReply(r txn.Reply, err error) {
@@ -165,23 +166,10 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	if result.Code == protocol.ResultSuccess {
 		c.stats.begun.Add(1)
 		result.XID = b.event.XID
+		b.reply(result, ext.Verdict{Compared: b.checked}.Head())
+		return
 	}
 	b.reply(result, c.refusal(b.qiao, b.http, txn.Reply{}, err)) // an XID that is taken is no reason to give up
-}
-
-func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, reply Replier) {
-	qiao, http := from.Qiao, from.overHTTP()
-	c.submit(m.XID, txn.Commit{Only: from.decides()}, func(r txn.Reply, err error) {
-		if err != nil || r.Refused != nil {
-			// Java's transaction manager takes the status for the answer and
-			// never looks at the result code: this one makes it report an error.
-			reply(&protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished},
-				c.refusal(qiao, http, r, err))
-			return
-		}
-		head := outcomeHead(qiao, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
-		reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)
-	})
 }
 
 func (c *Coordinator) rollback(from Caller, m *protocol.GlobalRollback, more ext.Rollback, reply Replier) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -325,6 +326,10 @@ func (l *lane) release() {
 				l.c.cfg.Logger.Warn("a transaction commits without a failed XA branch; unless the service rolled it back on purpose, its work is lost: "+
 					"look for a failed PREPARE in the database's log, and set xa-failure-rolls-back",
 					"xid", l.xid, "branch", e.BranchID, "resource", protocol.HideCredentials(e.ResourceID), "client", e.ClientID)
+			case txn.Hazard:
+				l.c.Hazard(ext.Hazard(e))
+			case txn.Mismatch:
+				r.call.from.(*commitRequest).mismatch = e
 			case txn.Ended:
 				l.ended(e)
 			case txn.Stopped:

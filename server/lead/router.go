@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -527,8 +528,17 @@ func (r *Router) answerDecided() {
 				return
 			}
 			answer, head := coordinator.UnderWay(q.from.Qiao, q.m, now.Status)
-			if answer != nil && r.isBack(q, leader, attempt) {
-				r.finish(q, answer, head)
+			finish := func(_ protocol.Message, repeated map[string]string, _ error) {
+				if answer != nil && r.isBack(q, leader, attempt) {
+					maps.Copy(head, ext.ParseVerdict(repeated).Head())
+					r.finish(q, answer, head)
+				}
+			}
+			if head != nil && ext.ParseCommit(q.head).Receipt != nil {
+				// Only the leader has the verdict. It answers a repeated commit at once.
+				r.cfg.Forward(leader, q.from, q.m, q.head, finish)
+			} else {
+				finish(nil, nil, nil)
 			}
 		})
 	}

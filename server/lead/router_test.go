@@ -16,6 +16,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -641,6 +642,24 @@ func TestDrainingWaitsForADecision(t *testing.T) {
 		w.unanswered[0](&protocol.GlobalRollbackResult{TxResult: protocol.OK()}, nil, nil)
 		require.NoError(t, <-drained)
 		w.one(slow)
+	})
+}
+
+func TestAStoppingNodePassesTheVerdictOn(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.still = true
+		w.elect("far:1")
+		slow, verdict := &asked{}, ext.Verdict{Compared: true, Mismatch: "branch 7", Kind: ext.HazardOrphan}
+		w.Handle(coordinator.Caller{Qiao: true}, &protocol.GlobalCommit{}, ext.Commit{Receipt: &ext.Receipt{}, Checked: true}.Head(), slow.take)
+		w.still, w.far = false, func(m protocol.Message) (protocol.Message, map[string]string, error) {
+			if _, asks := m.(*protocol.GlobalStatusRequest); asks {
+				return &protocol.GlobalStatusResult{TxResult: protocol.OK(), Status: protocol.StatusRollbacking}, nil, nil
+			}
+			return &protocol.GlobalCommitResult{TxResult: protocol.OK()}, verdict.Head(), nil
+		}
+		require.NoError(t, w.Drain(context.Background()))
+		w.one(slow)
+		require.Equal(t, verdict, ext.ParseVerdict(slow.head))
 	})
 }
 

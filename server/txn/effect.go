@@ -84,7 +84,18 @@ type CommittedWithout struct {
 	ResourceID, ClientID string
 }
 
+// Hazard tells observers that a transaction may not be atomic, or would not have been.
+type Hazard ext.Hazard
+
+// Mismatch tells the sender of a Commit how the branches differ from the receipt. It precedes the Reply or Wait.
+type Mismatch struct {
+	Kind  ext.HazardKind
+	Cause string
+}
+
 func (CommittedWithout) effect() {}
+func (Hazard) effect()           {}
+func (Mismatch) effect()         {}
 
 func (Reply) effect()   {}
 func (Wait) effect()    {}

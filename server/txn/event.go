@@ -2,6 +2,7 @@ package txn
 
 import (
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -49,7 +50,13 @@ type Report struct {
 
 // Commit asks for the decision to commit. Only, when not empty, is the application that must have
 // begun the transaction.
-type Commit struct{ Only string }
+type Commit struct {
+	Only string
+	// Receipt, when not nil, is the work that the caller knows of. If the branches differ, that is reported.
+	Receipt *ext.Receipt
+	// Checked: such a difference also decides the rollback.
+	Checked bool
+}
 
 // Rollback asks for the decision to roll back; Only is as in Commit.
 type Rollback struct {

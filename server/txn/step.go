@@ -107,6 +107,9 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	if answers, ok := e.(*Answers); ok {
 		st.digest = digestAnswers(st, answers)
 	}
+	if commit, ok := e.(Commit); ok && commit.Receipt != nil && phaseOf(s) == undecided {
+		st.mismatch = compare(s, commit.Receipt)
+	}
 	if err := st.run(); err != nil {
 		return Transition{}, err
 	}
@@ -144,10 +147,11 @@ type step struct {
 	now   int64
 	event Event
 
-	digest  digest
-	draft   *draft
-	batch   *storage.Batch // of the draft
-	changed bool
+	digest   digest
+	mismatch *Mismatch
+	draft    *draft
+	batch    *storage.Batch // of the draft
+	changed  bool
 	// next is the state after the batch, once an action has asked for it: the
 	// batch must not change any more then.
 	next    *storage.State

@@ -31,9 +31,11 @@ var table = [...][]transition{
 		{on: onRegister, when: timeUpForBranches, do: []action{become(protocol.StatusTimeoutRollbacking), dropIdle, orderRollback, refuseDecided}},
 		{on: onCommit, when: timeUpAndIdle, do: []action{finish(protocol.StatusTimeoutRollbacked), replyAfter}},
 		{on: onCommit, when: timeUp, do: []action{become(protocol.StatusTimeoutRollbacking), dropIdle, orderRollback, replyAfter}},
-		{on: onCommit, when: idleToCommit, do: []action{finish(protocol.StatusCommitted), warnOfFailedXA, replyAfter}},
-		{on: onCommit, when: asynchronous, do: []action{become(protocol.StatusAsyncCommitting), dropFinal, unlock, orderCommit, warnOfFailedXA, replyAfter}},
-		{on: onCommit, do: []action{become(protocol.StatusCommitting), dropFinal, unlock, orderCommit, warnOfFailedXA, wait}},
+		{on: onCommit, when: mismatchedAndIdle, do: []action{storeMismatch, finish(protocol.StatusRollbacked), reportMismatch, replyAfter}},
+		{on: onCommit, when: mismatched, do: []action{become(protocol.StatusRollbacking), storeMismatch, dropIdle, orderRollback, reportMismatch, wait}},
+		{on: onCommit, when: idleToCommit, do: []action{finish(protocol.StatusCommitted), warnOfFailedXA, reportMismatch, replyAfter}},
+		{on: onCommit, when: asynchronous, do: []action{become(protocol.StatusAsyncCommitting), dropFinal, unlock, orderCommit, warnOfFailedXA, reportMismatch, replyAfter}},
+		{on: onCommit, do: []action{become(protocol.StatusCommitting), dropFinal, unlock, orderCommit, warnOfFailedXA, reportMismatch, wait}},
 		{on: onRollback, when: idle, do: []action{finish(protocol.StatusRollbacked), replyAfter}},
 		{on: onRollback, do: []action{become(protocol.StatusRollbacking), dropIdle, orderRollback, wait}},
 		{on: onAnswers},
@@ -43,7 +45,7 @@ var table = [...][]transition{
 	}, registrations, undecidedOperations, reports, sagaReports),
 	committing: concat([]transition{
 		{on: onBegin, do: []action{refuseDuplicate}},
-		{on: onRegister, when: noStep, do: []action{refuseDecided}},
+		{on: onRegister, when: noStep, do: []action{reportLateWrite, refuseDecided}},
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: unprepared, do: []action{changeBranch, parkUnprepared, settle, replyAfter}},
@@ -65,7 +67,7 @@ var table = [...][]transition{
 	rollingBack: concat([]transition{
 		{on: onBegin, do: []action{refuseDuplicate}},
 		{on: onRegister, when: noStep, do: []action{refuseDecided}},
-		{on: onCommit, do: []action{reply}},
+		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesLate, do: []action{refuseShared}},
 		{on: onAnswers, when: answersToCommit},
@@ -81,8 +83,8 @@ var table = [...][]transition{
 	}, registrations, operations, reports, sagaReports),
 	parked: concat(whileStopped, []transition{
 		{on: onBegin, do: []action{refuseDuplicate}},
-		{on: onRegister, when: noStep, do: []action{refuseDecided}},
-		{on: onCommit, do: []action{reply}},
+		{on: onRegister, when: noStep, do: []action{reportLateWrite, refuseDecided}},
+		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesAfterRollback, do: []action{refuseShared}},
 		{on: onAnswers, do: []action{settle}}, // as for a finished one
@@ -91,7 +93,7 @@ var table = [...][]transition{
 	}, registrations, operations, reports, sagaReports),
 	finished: {
 		{on: onBegin, do: []action{refuseDuplicate}},
-		{on: onRegister, do: []action{refuseDecided}},
+		{on: onRegister, do: []action{reportLateWrite, refuseDecided}},
 		{on: onReport, do: []action{refuseUnknown}},
 		{on: onCommit, do: []action{reply}},
 		{on: onRollback, do: []action{reply}},

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -99,7 +100,9 @@ func (x *transcript) event() Event {
 		return Report{BranchID: int64(x.number("branch", 0)), Status: x.branchStatus(x.text("status", "")), ApplicationData: x.text("data", ""),
 			Shares: x.d.HasArg("shares")}
 	case "commit":
-		return Commit{}
+		// The words of a receipt are the input.
+		e := ext.ParseCommit(ext.Head{protocol.HeadReceipt: x.d.Input})
+		return Commit{Receipt: e.Receipt, Checked: x.d.HasArg("checked")}
 	case "rollback":
 		return Rollback{}
 	case "saga-report":
@@ -257,6 +260,10 @@ func (x *transcript) printEffect(e Effect) {
 		x.printf("stopped %s\n", e.Status)
 	case CommittedWithout:
 		x.printf("warn of branch %d\n", e.BranchID)
+	case Hazard:
+		x.printf("hazard %s of %s: %s\n", e.Kind, e.XID, e.Cause)
+	case Mismatch:
+		x.printf("mismatch %s: %s\n", e.Kind, e.Cause)
 	case Resumed:
 		x.printf("resumed\n")
 	case Ended:

@@ -1,0 +1,39 @@
+package coordinator
+
+import (
+	"maps"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/txn"
+)
+
+// commitRequest is a request to commit a transaction, until it is answered.
+type commitRequest struct {
+	c                   *Coordinator
+	qiao, http, receipt bool
+	// mismatch is set with the decision, which may be long before the reply.
+	mismatch txn.Mismatch
+	reply    Replier
+}
+
+func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, more ext.Commit, reply Replier) {
+	c.enqueue(m.XID, txn.Commit{Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked},
+		&commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), receipt: more.Receipt != nil, reply: reply})
+}
+
+func (q *commitRequest) onReply(r txn.Reply, err error) {
+	c := q.c
+	if err != nil || r.Refused != nil {
+		// Java's transaction manager takes the status for the answer and
+		// never looks at the result code: this one makes it report an error.
+		q.reply(&protocol.GlobalCommitResult{TxResult: c.head(r, err, protocol.ExceptionFailedStore), Status: protocol.StatusFinished},
+			c.refusal(q.qiao, q.http, r, err))
+		return
+	}
+	head := outcomeHead(q.qiao, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
+	if q.qiao && q.receipt {
+		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind}.Head())
+	}
+	q.reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)
+}

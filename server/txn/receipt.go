@@ -1,0 +1,184 @@
+package txn
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// The step that decides a commit compares the initiator's receipt with the marked branches (see tm/DESIGN.md). No
+// branch is removed before the decision, and the store refuses the Batch if one was added meanwhile.
+
+var (
+	mismatched = &condition{"a checked commit's receipt differs from the branches", func(st *step) bool {
+		return st.mismatch != nil && st.event.(Commit).Checked
+	}}
+	mismatchedAndIdle = &condition{"a checked commit's receipt differs and no branch needs a request", func(st *step) bool {
+		return mismatched.holds(st) && idle.holds(st)
+	}}
+)
+
+var (
+	storeMismatch = action{name: "store the cause", run: func(st *step) {
+		g := st.global()
+		g.Labels = g.Labels.With(storage.LabelCause, string(st.mismatch.Kind)+": "+st.mismatch.Cause)
+	}}
+	reportMismatch = action{effect: true, name: "report a receipt that differs", run: func(st *step) {
+		if h := st.mismatch; h != nil {
+			outcome := "committed, although "
+			if mismatched.holds(st) {
+				outcome = "refused to commit, because "
+			}
+			st.emit(Hazard{Kind: h.Kind, XID: st.s.XID, Cause: outcome + h.Cause})
+			st.emit(*h)
+		}
+	}}
+	// recallMismatch is for a commit whose first answer was lost.
+	recallMismatch = action{effect: true, name: "repeat a stored mismatch", run: func(st *step) {
+		prefix, cause, _ := strings.Cut(st.s.Global.RollbackCause(), ": ")
+		if kind := ext.HazardKind(prefix); kind == ext.HazardOrphan || kind == ext.HazardLostBranch {
+			st.emit(Mismatch{kind, cause})
+		}
+	}}
+	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
+		e := st.event.(*Register)
+		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
+		if !committed || e.Claim || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
+			return
+		}
+		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, origin(e.ClientID, e.ResourceID))
+		if e.RequestKey != "" { // completed branches are forgotten with their keys
+			cause += " (harmless only if the application got no error: then it was a delayed copy of a request)"
+		}
+		st.emit(Hazard{Kind: ext.HazardLateWrite, XID: st.s.XID, Cause: cause})
+	}}
+)
+
+// tally is what is known of one scope.
+type tally struct {
+	branches uint64
+	// exempt: the receipt lists the scope, or says that it cannot.
+	exempt bool
+	// works: one of its branches would commit something.
+	works bool
+}
+
+// compare returns how the branches of an undecided transaction differ from a receipt, or nil.
+func compare(s *storage.State, r *ext.Receipt) *Mismatch {
+	if r.Transaction != s.Global.ID {
+		return mismatchf(ext.HazardOrphan, "the receipt is unreadable or belongs to another transaction, so no branch is accounted for")
+	}
+	scopes := make(map[uint64]tally, len(r.Scopes))
+	for _, w := range r.Scopes {
+		scopes[w.Scope] = tally{exempt: true}
+	}
+	unverified := make(map[string]bool, len(r.Unverified))
+	for _, path := range r.Unverified {
+		unverified[path] = true
+	}
+	var (
+		unlisted []uint64   // the scopes that are not exempt
+		working  ext.Digest // those of them with work
+		orphan   *storage.Branch
+		orphans  int
+	)
+	for i := range s.Branches {
+		b := &s.Branches[i]
+		mark, ok := ext.ParseMark(b.RequestKey)
+		if !ok {
+			continue
+		}
+		t, seen := scopes[mark.Scope]
+		if !seen {
+			if t.exempt = isBelow(mark.Path, unverified); !t.exempt {
+				unlisted = append(unlisted, mark.Scope)
+			}
+		}
+		if !t.exempt && hasWork(b) {
+			if !t.works {
+				working.Add(mark.Scope)
+			}
+			if orphans++; orphan == nil {
+				orphan = b
+			}
+			t.works = true
+		}
+		t.branches++
+		scopes[mark.Scope] = t
+	}
+	for _, w := range r.Scopes {
+		// There may be more: a scope does not count a registration whose answer was lost.
+		if have := scopes[w.Scope].branches; have < w.Branches {
+			return mismatchf(ext.HazardLostBranch, "the coordinator's store has only %d of the %d branches that one function or handler registered", have, w.Branches)
+		}
+	}
+	// A scope without work is in the sum if its call succeeded, and harmless if not.
+	found := uint64(len(unlisted))
+	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
+	switch {
+	case hasSubset(optional, r.Folded.Count-working.Count, r.Folded.Sum-working.Sum):
+		return nil
+	case r.Folded.Count > found:
+		return mismatchf(ext.HazardLostBranch, "the coordinator's store has the branches of only %d of the %d calls that the receipt sums up", found, r.Folded.Count)
+	case r.Folded != ext.Digest{}:
+		return mismatchf(ext.HazardOrphan, "the %d calls that the receipt sums up differ from the %d that have work to commit; they are too many to name the branch", r.Folded.Count, working.Count)
+	}
+	return mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s (orphans in all: %d)",
+		orphan.Type, orphan.ID, origin(orphan.ClientID, orphan.ResourceID), orphans)
+}
+
+// hasWork reports whether a commit would keep a change that the branch has made.
+func hasWork(b *storage.Branch) bool {
+	return !nothingToDo(b) && !(b.Type == protocol.TypeAT && ext.LocksOnly(b.ApplicationData))
+}
+
+// maxSearch bounds the steps of hasSubset. It suffices for any subset of 16 ids, and for all but two of 300.
+const maxSearch = 1 << 16
+
+// hasSubset reports whether it finds count of the ids that add up to sum. None and all of them need no search.
+func hasSubset(ids []uint64, count, sum uint64) bool {
+	n := uint64(len(ids))
+	if count > n {
+		return false
+	}
+	if count > n/2 { // look for the others
+		count, sum = n-count, -sum
+		for _, id := range ids {
+			sum += id
+		}
+	}
+	steps := 0
+	var search func(from int, count, sum uint64) bool
+	search = func(from int, count, sum uint64) bool {
+		for i := from; count > 0 && i < len(ids) && steps < maxSearch; i++ {
+			if steps++; search(i+1, count-1, sum-ids[i]) {
+				return true
+			}
+		}
+		return count == 0 && sum == 0
+	}
+	return search(0, count, sum)
+}
+
+// isBelow reports whether the path of a call, or that of one of its callers, is in the set.
+func isBelow(path string, set map[string]bool) bool {
+	for i := range len(path) {
+		if path[i] == '.' && set[path[:i+1]] {
+			return true
+		}
+	}
+	return false
+}
+
+func mismatchf(kind ext.HazardKind, format string, args ...any) *Mismatch {
+	return &Mismatch{kind, protocol.Truncate(fmt.Sprintf(format, args...), protocol.MaxCause)}
+}
+
+// origin names the application and the resource of a branch.
+func origin(clientID, resourceID string) string {
+	return "of " + clientID + " on " + protocol.HideCredentials(resourceID)
+}
