@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/action"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -51,7 +52,24 @@ func (t Transaction) Guard(ctx context.Context, c Call, what string, run func(ct
 	} else if xid.Owner(ctx) == "" {
 		ctx = xid.NewContext(ctx, "") // a strict data source accepts the step's writes
 	}
-	return t.Protect(c.Instance, what, func() error { return run(ctx) })
+	call := func() error { return t.Protect(c.Instance, what, func() error { return run(ctx) }) }
+	if err := callfault.Inject(ctx, kindOf(ctx, c), c.State, func() { _ = call() }); err != nil {
+		return err
+	}
+	return call()
+}
+
+// compensatedKey holds the XID of the saga whose current step has a compensation.
+type compensatedKey struct{}
+
+func kindOf(ctx context.Context, c Call) callfault.Kind {
+	switch {
+	case c.Compensates != "":
+		return callfault.Compensation
+	case ctx.Value(compensatedKey{}) == c.XID:
+		return callfault.Step
+	}
+	return callfault.FinalStep
 }
 
 // Compensated marks the context for Guard as that of a step with a compensation, which may make compensable calls.
@@ -59,7 +77,7 @@ func (t Transaction) Compensated(ctx context.Context) context.Context {
 	if t.XID == "" {
 		return ctx
 	}
-	return action.WithCompensation(xid.NewContext(ctx, t.XID))
+	return action.WithCompensation(xid.NewContext(context.WithValue(ctx, compensatedKey{}, t.XID), t.XID))
 }
 
 // CallOf is the Call of a run, whose key is equal for all its repetitions: row is the

@@ -1,0 +1,79 @@
+// Package callfault lets server/txtest lose and repeat the calls of a transaction, without a change to the application.
+//
+// A plan applies only to the transactions of one coordinator, so tests can run in parallel. Outside of tests there is
+// none, and a call costs one atomic load.
+package callfault
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Kind is what is called.
+type Kind uint8
+
+// The kinds of calls.
+const (
+	// RPC is a unary call of another service.
+	RPC Kind = iota
+	// Step is a step of a saga that has a compensation.
+	Step
+	// FinalStep is a step that has none.
+	FinalStep
+	// Compensation undoes a step.
+	Compensation
+)
+
+// Fault is what happens to a call.
+type Fault uint8
+
+// The faults.
+const (
+	None Fault = iota
+	// LoseReply runs the call, and gives its caller an error.
+	LoseReply
+	// Repeat runs the call twice, and gives its caller the second reply, as a proxy that retries does.
+	Repeat
+)
+
+// Plan chooses the fault of a call.
+type Plan func(kind Kind, name string) Fault
+
+var errLost = errors.New("txtest has lost the reply")
+
+var (
+	used  atomic.Bool
+	plans sync.Map // by the coordinator's address
+)
+
+// Install applies a plan to the transactions of the coordinator at an address, until remove is called.
+func Install(address string, p Plan) (remove func()) {
+	plans.Store(address, p)
+	used.Store(true)
+	return func() { plans.Delete(address) }
+}
+
+// Inject precedes a call made with ctx. If that has a fault, Inject runs discard, which must make the call and drop its
+// reply. After an error the caller fails with it; otherwise it makes the call as usual.
+func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
+	if !used.Load() {
+		return nil
+	}
+	address, _, _ := xid.Parse(xid.Owner(ctx)) // empty outside of a transaction
+	plan, ok := plans.Load(address)
+	if !ok {
+		return nil
+	}
+	fault := plan.(Plan)(kind, name)
+	if fault != None {
+		discard()
+	}
+	if fault == LoseReply {
+		return errLost
+	}
+	return nil
+}

@@ -1,0 +1,170 @@
+package txtest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/gateway"
+	"github.com/qiao-tx/qiao/server/internal/inprocess"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// Coordinator is the production coordinator on an in-memory store. It injects faults only during [Coordinator.Atomic].
+type Coordinator struct {
+	// Address is its host:port, for client.Config.Addresses.
+	Address string
+
+	exclusive sync.Mutex // held by Atomic
+	injector  injector
+	store     watchedStore
+}
+
+// Start runs a coordinator on a free port of the loopback until the test ends. Clients opened after it must be closed
+// before that, which t.Cleanup does in the right order.
+func Start(t testing.TB) *Coordinator {
+	t.Helper()
+	c := &Coordinator{}
+	c.injector.arm(fault{})
+	// The log would warn of every injected fault.
+	s, err := inprocess.Listen(t.Context(), io.Discard, inprocess.Hooks{
+		Configure: func(cfg *coordinator.Config) {
+			c.store = watchedStore{cfg.Store, make(chan struct{}, 1)}
+			cfg.Store, cfg.Dispatcher = c.store, faultyDispatcher{cfg.Dispatcher, &c.injector}
+			cfg.PollEvery, cfg.Machine.RetryMillis, cfg.Machine.RetryMaxMillis = 10*time.Millisecond, 5, 200
+		},
+		Wrap: func(inner *coordinator.Coordinator) gateway.Coordinator {
+			return faultyRequests{inner, &c.injector}
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Address = s.Address
+	remove := callfault.Install(c.Address, c.injector.plan)
+	t.Cleanup(func() {
+		remove()
+		if err := s.Close(); err != nil {
+			t.Errorf("stop the coordinator: %v", err)
+		}
+	})
+	return c
+}
+
+// settle waits until all transactions have finished their phase two.
+func (c *Coordinator) settle(ctx context.Context) error {
+	for {
+		var open storage.State
+		err := c.store.Scan(context.WithoutCancel(ctx), 0, func(s storage.State) bool { open = s; return false })
+		switch g := open.Global; {
+		case err != nil || !open.Exists():
+			return err
+		case g.DueAt == 0:
+			return fmt.Errorf("transaction %s has stopped for an operator (%v); look for a write to its rows without its context:\n%s", g.Name, g.Status, problems(&open))
+		case ctx.Err() != nil:
+			return fmt.Errorf("transaction %s has not ended within Flow.Timeout (%v)\n%s", g.Name, g.Status, problems(&open))
+		}
+		select {
+		case <-c.store.changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func problems(s *storage.State) string {
+	var lines []string
+	for _, p := range txn.Problems(s) {
+		lines = append(lines, "  "+p.Why())
+	}
+	return strings.Join(lines, "\n")
+}
+
+// watchedStore signals each change of a transaction.
+type watchedStore struct {
+	storage.Store
+	changed chan struct{}
+}
+
+func (s watchedStore) Submit(b *storage.Batch, done func(error)) error {
+	return s.Store.Submit(b, func(err error) {
+		done(err)
+		select {
+		case s.changed <- struct{}{}:
+		default:
+		}
+	})
+}
+
+// faultyRequests injects faults into the requests of clients.
+type faultyRequests struct {
+	*coordinator.Coordinator
+	injector *injector
+}
+
+func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head map[string]string, reply coordinator.Replier) bool {
+	switch m := m.(type) {
+	case *protocol.GlobalBegin:
+		return f.Coordinator.Handle(from, m, head, func(answer protocol.Message, head map[string]string) {
+			if begun, ok := answer.(*protocol.GlobalBeginResult); ok {
+				f.injector.update(func(o *observed) { o.names[begun.XID] = m.Name })
+			}
+			reply(answer, head)
+		})
+	case *protocol.GlobalCommit:
+		var name string
+		f.injector.update(func(o *observed) { name = o.names[m.XID] })
+		if _, hit := f.injector.reach(commit, name); hit {
+			return f.Coordinator.Handle(from, &protocol.GlobalRollback{Global: m.Global}, nil, func(protocol.Message, map[string]string) {
+				go f.Coordinator.Handle(from, m, head, reply) // it gets the true answer: too late
+			})
+		}
+	case *protocol.BranchRegister:
+		if _, hit := f.injector.reach(registration, branchName(from, m)); hit {
+			reply(coordinator.Failed(m, "txtest has failed the registration"), nil)
+			return true
+		}
+	case *protocol.GlobalReport:
+		f.injector.update(func(o *observed) { o.resumed = o.resumed || m.Status == protocol.StatusCommitRetrying })
+	}
+	return f.Coordinator.Handle(from, m, head, reply)
+}
+
+// branchName names a branch by its first table, or else by its resource.
+func branchName(from coordinator.Caller, m *protocol.BranchRegister) string {
+	what, _, ok := strings.Cut(m.LockKey, ":")
+	if !ok {
+		what = protocol.HideCredentials(m.ResourceID)
+	}
+	return fmt.Sprintf("%s (%v, in %s)", what, m.Type, from.ApplicationID)
+}
+
+// faultyDispatcher loses answers of phase two.
+type faultyDispatcher struct {
+	coordinator.Dispatcher
+	injector *injector
+}
+
+func (f faultyDispatcher) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message, timeout time.Duration, done func(protocol.Message, error)) {
+	var lost bool
+	switch m := order.(type) {
+	case *protocol.BranchCommit:
+		lost = f.injector.losesAnswer(m.BranchID)
+	case *protocol.BranchRollback:
+		lost = f.injector.losesAnswer(m.BranchID)
+	}
+	f.Dispatcher.Send(resourceID, clientID, reach, order, timeout, func(answer protocol.Message, err error) {
+		if lost {
+			answer, err = nil, errors.New("txtest has lost the answer")
+		}
+		done(answer, err)
+	})
+}
