@@ -5,16 +5,16 @@
 //
 // A call carries two plain strings, under Seata's keys: TX_XID, the transaction,
 // and TX_BRANCH_TYPE, which is TCC for a call made inside a try and AT otherwise.
+// A third, [KeyCall], asks for a receipt of the callee's work, which the commit compares with the transaction's branches.
 // A package of a framework does this and no more:
 //
-//   - Calling: take the [Pairs] of the call's context. Without any the call is sent
-//     as it is, less what the framework forwards unasked. Otherwise delete what the message has under any key for which
-//     [IsKey] holds, in any letter case, so that nothing forwarded competes, then
-//     write the pairs; [Replace] does the deleting for headers. Everything else in the message stays.
-//   - Called: give every key and every value of the message to [Received.Add], then
-//     call the handler with the context that [Policy.Join] returns. On an error do
-//     not call the handler: answer that the request is invalid (HTTP 400, gRPC
-//     INVALID_ARGUMENT), with the error's text.
+//   - Calling: begin with [Send], and write the pairs of [Outgoing.Replace] to the request. If its headers are not a map,
+//     first delete those for which [IsKey] holds, so that nothing forwarded competes. Give the outcome to [Outgoing.Done].
+//   - Called: give every key and every value of the message to [Received.Add], call [Policy.Serve], and run the handler
+//     with its context through [Incoming.Run]. If Serve fails, do not call the handler: answer that the request is invalid
+//     (HTTP 400, gRPC INVALID_ARGUMENT), with the error's text.
+//
+// [Pairs], [Replace] and [Policy.Join] do the same without receipts, for messages that have no reply.
 //
 // The context that the handler gets is the call's own, so nothing is to be restored afterwards, whichever goroutine
 // serves the next call. A stream's context is checked once, before its first message, and holds until it ends. See
@@ -30,7 +30,16 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/phasetwo"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Qiao's own headers. They have no underscore, so they pass proxies that drop Seata's.
+const (
+	// KeyCall repeats the transaction in a request, and asks for a receipt.
+	KeyCall = "Qiao-Call"
+	// KeyReceipt holds the receipt, in the headers or trailers of a reply.
+	KeyReceipt = "Qiao-Receipt"
 )
 
 // legacyKey is read as well: dubbo-go's own filter and seata-go write it.
@@ -64,7 +73,10 @@ func From(ctx context.Context) (c Call, ok bool) {
 // settles comes before the XID in the branch type of a call that is in no transaction, but made by a confirm, a cancel or a
 // compensation. The callee may then change rows that the transaction has locked: its rollback would otherwise wait for
 // its own locks. Whoever does not know this ignores a branch type without an XID.
-const settles = "SETTLES "
+const settles = settlesType + " "
+
+// settlesType is the branch type of such a call in KeyCall.
+const settlesType = "SETTLES"
 
 // Pairs are the keys and values that a call made with ctx carries, nil if it carries none.
 func Pairs(ctx context.Context) [][2]string {
@@ -88,7 +100,7 @@ func Replace(ctx context.Context, header map[string][]string) [][2]string {
 	_, phaseTwo := phasetwo.FromContext(ctx)
 	byHand := phaseTwo && xid.FromContext(ctx) == "" && slices.ContainsFunc(slices.Collect(maps.Keys(header)), isXIDKey)
 	maps.DeleteFunc(header, func(key string, values []string) bool {
-		return IsKey(key) && (!byHand || len(values) == 1 && strings.HasPrefix(values[0], settles))
+		return IsKey(key) && (!byHand || isCallKey(key) || len(values) == 1 && strings.HasPrefix(values[0], settles))
 	})
 	if byHand {
 		return nil
@@ -97,7 +109,11 @@ func Replace(ctx context.Context, header map[string][]string) [][2]string {
 }
 
 // IsKey reports whether a value under key, in any letter case, belongs to what a call carries.
-func IsKey(key string) bool { return isXIDKey(key) || strings.EqualFold(key, xid.KeyBranchType) }
+func IsKey(key string) bool {
+	return isXIDKey(key) || strings.EqualFold(key, xid.KeyBranchType) || isCallKey(key)
+}
+
+func isCallKey(key string) bool { return strings.EqualFold(key, KeyCall) }
 
 func isXIDKey(key string) bool {
 	return strings.EqualFold(key, xid.Key) || strings.EqualFold(key, legacyKey)
@@ -113,13 +129,28 @@ type Policy struct {
 	// IgnoreMalformed handles a call whose XID is malformed, ambiguous or foreign outside of any transaction.
 	// Otherwise it is refused, because the caller believes that its work is part of one.
 	IgnoreMalformed bool
+	// JoinWithoutXID joins a call by [KeyCall] if a proxy has dropped TX_XID. Set it only if every gateway strips KeyCall
+	// from strangers' requests. Otherwise such a call is reported, and refused if its transaction is checked.
+	JoinWithoutXID bool
 }
 
 // Received collects the headers of one incoming call. The zero value is ready to use.
 type Received struct {
 	xids      []string
 	types     []string
+	calls     []ext.Call
 	malformed error // the first value that is no string, or too long
+}
+
+// Headers collects all headers of a call.
+func Headers(header map[string][]string) *Received {
+	r := new(Received)
+	for key, values := range header {
+		if IsKey(key) { // Add would have each call copy all others to the heap
+			r.Add(key, values)
+		}
+	}
+	return r
 }
 
 // Add notes a key, in any letter case, and its value; keys that are not the
@@ -161,12 +192,27 @@ func (r *Received) add(key, value string) {
 	}
 	for one := range strings.SplitSeq(value, ",") {
 		one = strings.TrimSpace(one)
-		if isXIDKey(key) {
+		switch {
+		case isXIDKey(key):
 			r.xids = append(r.xids, one)
-		} else {
+		case isCallKey(key):
+			if c := ext.ParseCall(one); check(c.XID) == nil {
+				r.calls = append(r.calls, c)
+			}
+		default:
 			r.types = append(r.types, one)
 		}
 	}
+}
+
+// callOf returns what KeyCall says of transaction x. A service that does not know the header may have forwarded another's.
+func (r *Received) callOf(x string) (_ ext.Call, found bool) {
+	for _, c := range r.calls {
+		if c.XID == x {
+			return c, true
+		}
+	}
+	return ext.Call{XID: x}, false
 }
 
 func (r *Received) reject(key string, value any) {
@@ -174,16 +220,19 @@ func (r *Received) reject(key string, value any) {
 }
 
 func (r *Received) refuse(key, what string) {
-	if r.malformed == nil {
+	if r.malformed == nil && !isCallKey(key) {
 		r.malformed = fmt.Errorf("%s: %w: %s; send one string", strings.ToUpper(key), ErrMalformed, what)
 	}
 }
 
 // Join returns the context for a call's handler: in the transaction that was
 // received, or in none if none was. An error means that the call must be refused;
-// it wraps ErrMalformed, ErrAmbiguous or ErrForeign, and names key, value and
+// it wraps ErrMalformed, ErrAmbiguous, ErrForeign or ErrLostXID, and names key, value and
 // remedy.
 func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) {
+	if r.lostXID() {
+		return p.joinLost(ctx, r.calls)
+	}
 	c, err := r.call()
 	if err == nil && c.XID != "" {
 		err = p.admit(c.XID)

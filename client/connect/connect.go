@@ -13,8 +13,10 @@ package connect
 
 import (
 	"context"
+	"errors"
 	nethttp "net/http"
 	"sync"
+	"sync/atomic"
 
 	goconnect "connectrpc.com/connect"
 
@@ -36,11 +38,24 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 		if request.Spec().IsClient {
 			return send(ctx, next, request)
 		}
-		ctx, err := i.join(ctx, request.Header())
+		ctx, in, err := i.serve(ctx, request.Header())
 		if err != nil {
 			return nil, err
 		}
-		return next(ctx, request)
+		var response goconnect.AnyResponse
+		receipt, err := in.Run(ctx, func() (err error) {
+			response, err = next(ctx, request)
+			return err
+		})
+		// Handlers may share their responses and errors between calls, so these must not hold the receipt.
+		if info, ok := goconnect.CallInfoForHandlerContext(ctx); ok && receipt != "" {
+			place := info.ResponseHeader()
+			if err != nil && request.Peer().Protocol != goconnect.ProtocolConnect { // an error of gRPC has only trailers
+				place = info.ResponseTrailer()
+			}
+			place.Set(carry.KeyReceipt, receipt)
+		}
+		return response, err
 	}
 }
 
@@ -51,63 +66,85 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		return next(ctx, request)
 	}
 	if spec := request.Spec(); spec.IdempotencyLevel != goconnect.IdempotencyNoSideEffects {
-		call := inflight.StartCall(xid.FromContext(ctx), spec.Procedure)
-		defer func() { call.Done(err) }()
+		op := inflight.StartCall(xid.FromContext(ctx), spec.Procedure)
+		defer func() { op.Done(err) }()
 	}
-	return callWithHeaders(ctx, next, request)
+	ctx, call := carry.Send(ctx, request.Spec().Procedure, nil)
+	response, err := callWithHeaders(ctx, call, next, request)
+	if err != nil {
+		return response, call.Done(err, metadata(err))
+	}
+	if err := call.Done(nil, response.Header(), response.Trailer()); err != nil {
+		return nil, err
+	}
+	return response, nil
+}
+
+// metadata returns the headers and trailers of an error that the service has sent.
+func metadata(err error) nethttp.Header {
+	if e, ok := errors.AsType[*goconnect.Error](err); ok && goconnect.IsWireError(err) {
+		return e.Meta()
+	}
+	return nil
 }
 
 func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) goconnect.StreamingClientFunc {
 	return func(ctx context.Context, spec goconnect.Spec) goconnect.StreamingClientConn {
+		if xid.Owner(ctx) == "" {
+			return next(ctx, spec)
+		}
+		ctx, call := carry.Send(ctx, spec.Procedure, nil)
 		conn := next(ctx, spec)
-		again := func() { write(ctx, conn.RequestHeader()) }
+		again := func() { write(call, conn.RequestHeader()) }
 		again() // for later interceptors
-		return &stream{conn, sync.OnceFunc(again)}
+		return &clientStream{StreamingClientConn: conn, write: sync.OnceFunc(again), call: call, callerErr: ctx.Err}
 	}
-}
-
-// stream writes the transaction again before its headers leave with the first message: the caller's are added after the interceptors have run.
-type stream struct {
-	goconnect.StreamingClientConn
-	write func()
-}
-
-func (s *stream) Send(message any) error {
-	s.write()
-	return s.StreamingClientConn.Send(message)
-}
-
-func (s *stream) CloseRequest() error {
-	s.write()
-	return s.StreamingClientConn.CloseRequest()
 }
 
 func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) goconnect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn goconnect.StreamingHandlerConn) error {
-		ctx, err := i.join(ctx, conn.RequestHeader())
+		ctx, in, err := i.serve(ctx, conn.RequestHeader())
 		if err != nil {
 			return err
 		}
-		return next(ctx, conn)
+		if in == nil {
+			return next(ctx, conn)
+		}
+		var begun atomic.Bool
+		joined := handlerStream{conn, sync.OnceFunc(func() {
+			begun.Store(true)
+			if receipt := in.Provisional(); receipt != "" {
+				conn.ResponseHeader().Set(carry.KeyReceipt, receipt)
+			}
+		})}
+		receipt, err := in.Run(ctx, func() error { return next(ctx, joined) })
+		if receipt == "" && begun.Load() && conn.Peer().Protocol != goconnect.ProtocolGRPC {
+			// Outer middleware puts the final receipt into an HTTP trailer, which these protocols ignore.
+			receipt = inflight.ScopeOf(ctx).Receipt().String()
+		}
+		if receipt != "" {
+			conn.ResponseTrailer().Set(carry.KeyReceipt, receipt)
+		}
+		if err == nil {
+			joined.begin() // a caller that has only client/http sees no trailers in the body
+		}
+		return err
 	}
 }
 
-func write(ctx context.Context, header nethttp.Header) {
-	for _, pair := range carry.Replace(ctx, header) {
+func write(call *carry.Outgoing, header nethttp.Header) {
+	for _, pair := range call.Replace(header) {
 		header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
 }
 
-func (i interceptor) join(ctx context.Context, header nethttp.Header) (context.Context, error) {
-	var received carry.Received
-	for name, values := range header {
-		if carry.IsKey(name) { // Add would have each call copy all others to the heap
-			received.Add(name, values)
-		}
-	}
-	ctx, err := i.policy.Join(ctx, &received)
+func (i interceptor) serve(ctx context.Context, header nethttp.Header) (context.Context, *carry.Incoming, error) {
+	ctx, in, err := i.policy.Serve(ctx, carry.Headers(header))
 	if err != nil {
-		return nil, goconnect.NewError(goconnect.CodeInvalidArgument, err)
+		return nil, nil, goconnect.NewError(goconnect.CodeInvalidArgument, err)
 	}
-	return ctx, nil
+	if in != nil {
+		header.Del(carry.KeyCall) // a handler that forwards it would not return the receipt
+	}
+	return ctx, in, nil
 }

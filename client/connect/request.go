@@ -21,10 +21,10 @@ import (
 // callWithHeaders adds the transaction to the request's headers for one call. The caller may send the request again
 // outside of the transaction, so it must not keep them. A copy would be simpler, but Connect cannot clone a request,
 // and later interceptors may assert its type.
-func callWithHeaders(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
+func callWithHeaders(ctx context.Context, call *carry.Outgoing, next goconnect.UnaryFunc, request goconnect.AnyRequest) (goconnect.AnyResponse, error) {
 	header := request.Header()
 	original := header.Clone()
-	write(ctx, header)
+	write(call, header)
 	written := branchType(header)
 
 	var attempts, sent atomic.Int32
@@ -80,6 +80,7 @@ func restoreLate(header nethttp.Header) {
 		return
 	}
 	delete(header, xid.Key)
+	delete(header, carry.KeyCall)
 	delete(header, xid.KeyBranchType)
 	for key, values := range original.(nethttp.Header) {
 		if carry.IsKey(key) && header[key] == nil {

@@ -19,7 +19,8 @@ import (
 	gogin "github.com/gin-gonic/gin"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/client/internal/httpreply"
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -29,7 +30,7 @@ import (
 // any transaction, as p says.
 func Middleware(p carry.Policy) gogin.HandlerFunc {
 	return func(c *gogin.Context) {
-		ctx, err := http.Join(c.Request, p)
+		ctx, in, err := p.Serve(c.Request.Context(), carry.Headers(c.Request.Header))
 		if err != nil {
 			c.Abort()
 			c.String(nethttp.StatusBadRequest, "%s", err.Error())
@@ -39,6 +40,19 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			c.Request = c.Request.WithContext(ctx)
 			c.Set(xid.ContextKey, ctx.Value(xid.ContextKey)) // for handlers that pass c on as their context
 		}
-		c.Next()
+		if in == nil {
+			c.Next()
+			return
+		}
+		c.Set(inflight.ContextKey, ctx.Value(inflight.ContextKey))
+		w := &writer{ResponseWriter: c.Writer, size: c.Writer.Size()}
+		defer func() { c.Writer = w.ResponseWriter }()
+		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {
+			w.held, c.Writer, c.Request = held, w, r
+			c.Next()
+			if !w.Written() && w.Status() != nethttp.StatusOK {
+				held.WriteHeader(w.Status())
+			}
+		})
 	}
 }

@@ -20,6 +20,8 @@ package grpc
 
 import (
 	"context"
+	"slices"
+	"sync"
 
 	gogrpc "google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -51,14 +53,28 @@ func ServerOptions(p carry.Policy) []gogrpc.ServerOption {
 // transaction of ctx. A call without one, and all other metadata, are passed on as
 // they are.
 func UnaryClient(ctx context.Context, method string, request, reply any, conn *gogrpc.ClientConn, invoke gogrpc.UnaryInvoker, opts ...gogrpc.CallOption) (err error) {
-	call := inflight.StartCall(xid.FromContext(ctx), method)
-	defer func() { call.Done(err) }()
-	return invoke(outgoing(ctx), method, request, reply, conn, opts...)
+	if xid.Owner(ctx) == "" {
+		return invoke(ctx, method, request, reply, conn, opts...)
+	}
+	op := inflight.StartCall(xid.FromContext(ctx), method)
+	defer func() { op.Done(err) }()
+	ctx, call := outgoing(ctx, method)
+	var header, trailer metadata.MD
+	err = invoke(ctx, method, request, reply, conn, append(slices.Clip(opts), gogrpc.Header(&header), gogrpc.Trailer(&trailer))...)
+	return call.Done(err, header, trailer)
 }
 
 // StreamClient is a grpc.StreamClientInterceptor: UnaryClient for streams.
 func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.ClientConn, method string, open gogrpc.Streamer, opts ...gogrpc.CallOption) (gogrpc.ClientStream, error) {
-	return open(outgoing(ctx), desc, conn, method, opts...)
+	if xid.Owner(ctx) == "" {
+		return open(ctx, desc, conn, method, opts...)
+	}
+	ctx, call := outgoing(ctx, method)
+	stream, err := open(ctx, desc, conn, method, opts...)
+	if err != nil {
+		return nil, call.Done(err)
+	}
+	return &clientStream{ClientStream: stream, call: call, callerErr: ctx.Err, single: !desc.ServerStreams}, nil
 }
 
 // UnaryServer returns an interceptor that calls the handler with a context in the
@@ -68,60 +84,65 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 // transaction, as p says.
 func UnaryServer(p carry.Policy) gogrpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, _ *gogrpc.UnaryServerInfo, handle gogrpc.UnaryHandler) (any, error) {
-		ctx, err := incoming(ctx, p)
+		ctx, in, err := incoming(ctx, p)
 		if err != nil {
 			return nil, err
 		}
-		return handle(ctx, request)
+		var reply any
+		receipt, err := in.Run(ctx, func() (err error) {
+			reply, err = handle(ctx, request)
+			return err
+		})
+		if receipt != "" {
+			_ = gogrpc.SetTrailer(ctx, metadata.Pairs(carry.KeyReceipt, receipt)) // fails if the caller has gone
+		}
+		return reply, err
 	}
 }
 
 // StreamServer returns an interceptor that is UnaryServer for streams.
 func StreamServer(p carry.Policy) gogrpc.StreamServerInterceptor {
 	return func(service any, stream gogrpc.ServerStream, _ *gogrpc.StreamServerInfo, handle gogrpc.StreamHandler) error {
-		ctx, err := incoming(stream.Context(), p)
+		ctx, in, err := incoming(stream.Context(), p)
 		if err != nil {
 			return err
 		}
-		return handle(service, joined{stream, func() context.Context { return ctx }})
+		joined := serverStream{stream, func() context.Context { return ctx }, sync.OnceFunc(func() {
+			if receipt := in.Provisional(); receipt != "" {
+				_ = stream.SetHeader(metadata.Pairs(carry.KeyReceipt, receipt)) // fails if they have left
+			}
+		})}
+		receipt, err := in.Run(ctx, func() error { return handle(service, joined) })
+		if receipt != "" {
+			stream.SetTrailer(metadata.Pairs(carry.KeyReceipt, receipt))
+		}
+		return err
 	}
 }
 
-// joined is a stream whose context is in a transaction.
-type joined struct {
-	gogrpc.ServerStream
-	context func() context.Context
-}
-
-func (j joined) Context() context.Context { return j.context() }
-
-// outgoing returns ctx with the metadata for a call made with it.
-func outgoing(ctx context.Context) context.Context {
-	if xid.Owner(ctx) == "" {
-		return ctx
-	}
+// outgoing begins a call, and returns ctx with its metadata.
+func outgoing(ctx context.Context, method string) (context.Context, *carry.Outgoing) {
+	ctx, call := carry.Send(ctx, method, nil)
 	md, _ := metadata.FromOutgoingContext(ctx) // a copy
 	if md == nil {
-		md = make(metadata.MD, 2)
+		md = make(metadata.MD, 3)
 	}
-	for _, pair := range carry.Replace(ctx, md) {
+	for _, pair := range call.Replace(md) {
 		md.Set(pair[0], pair[1])
 	}
-	return metadata.NewOutgoingContext(ctx, md)
+	return metadata.NewOutgoingContext(ctx, md), call
 }
 
 // incoming returns the context for the handler of a call. The error is a status.
-func incoming(ctx context.Context, p carry.Policy) (context.Context, error) {
-	md, _ := metadata.FromIncomingContext(ctx)
-	var received carry.Received
-	for key, values := range md {
-		if carry.IsKey(key) { // Add would have each call copy all others to the heap
-			received.Add(key, values)
-		}
-	}
-	ctx, err := p.Join(ctx, &received)
+func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Incoming, error) {
+	md, _ := metadata.FromIncomingContext(ctx) // a copy
+	ctx, in, err := p.Serve(ctx, carry.Headers(md))
 	if err != nil {
-		return nil, status.Error(codes.InvalidArgument, err.Error())
+		return nil, nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	return ctx, nil
+	if in != nil {
+		md.Delete(carry.KeyCall) // a handler that forwards it would not return the receipt
+		ctx = metadata.NewIncomingContext(ctx, md)
+	}
+	return ctx, in, nil
 }

@@ -17,19 +17,23 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/internal/httpreply"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // Transport is a RoundTripper that joins the services it calls to the global
 // transaction of the request's context. A request without one is passed on as
-// it is, and so is every other header and every response. A redirect that
+// it is, and so is every other header. The work of a response counts if its status is below 400
+// and its body does not break. A redirect that
 // http.Client follows takes the transaction along, to whichever host it names: set
 // CheckRedirect where that may be one that must not take part. The zero value uses
 // http.DefaultTransport.
 type Transport struct {
 	// Base sends the requests. Nil means http.DefaultTransport.
 	Base nethttp.RoundTripper
+	// RequireReceipt applies [carry.RequireReceipt] to every request. Set it if all called services use Qiao's middleware.
+	RequireReceipt bool
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -38,18 +42,36 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	if xid.Owner(ctx) == "" {
 		return t.base().RoundTrip(r)
 	}
-	r = r.Clone(ctx) // a RoundTripper must not change its request
-	if r.Header == nil {
-		r.Header = make(nethttp.Header, 2)
+	if t.RequireReceipt {
+		ctx = carry.RequireReceipt(ctx)
 	}
-	for _, pair := range carry.Replace(ctx, r.Header) {
+	name := r.Method
+	if r.URL != nil {
+		name += " " + r.URL.Host + r.URL.Path
+	}
+	sending, call := carry.Send(ctx, name, r.Header)
+	r = r.Clone(sending) // a RoundTripper must not change its request
+	if r.Header == nil {
+		r.Header = make(nethttp.Header, 3)
+	}
+	for _, pair := range call.Replace(r.Header) {
 		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
 	if awaited(r) {
-		call := inflight.StartCall(xid.FromContext(ctx), r.Method+" "+r.URL.Host+r.URL.Path)
-		defer func() { call.Done(failure(response, err)) }()
+		op := inflight.StartCall(xid.FromContext(ctx), name)
+		defer func() { op.Done(failure(response, err)) }()
 	}
-	return t.base().RoundTrip(r)
+	if response, err = t.base().RoundTrip(r); err != nil || response == nil {
+		return response, call.Done(err)
+	}
+	acceptRedirects(ctx, name, response)
+	if err := receive(r, call, response); err != nil {
+		if response.Body != nil {
+			_ = response.Body.Close()
+		}
+		return nil, err
+	}
+	return response, nil
 }
 
 // awaited reports whether a commit has to wait for the response to r. Reads and streams may stay open without end.
@@ -92,9 +114,12 @@ type Config = carry.Policy
 // reads in any letter case. A request without one reaches next as it is. One that cannot be joined is answered with
 // status 400 and the reason, or reaches next outside of any transaction, as cfg says. The XID is trusted: let only
 // callers reach next who may take part in transactions.
+//
+// In a transaction, the reply carries a receipt and waits for tm.Go. For that, next gets a wrapped ResponseWriter, which
+// holds a small reply back until next returns or flushes.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
-		ctx, err := Join(r, cfg)
+		ctx, in, err := cfg.Serve(r.Context(), carry.Headers(r.Header))
 		if err != nil {
 			nethttp.Error(w, err.Error(), nethttp.StatusBadRequest)
 			return
@@ -102,19 +127,17 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() { // the request's own context may be of a type on which != panics
 			r = r.WithContext(ctx)
 		}
-		next.ServeHTTP(w, r)
+		if in == nil {
+			next.ServeHTTP(w, r)
+			return
+		}
+		httpreply.Serve(w, r, in, next.ServeHTTP)
 	})
 }
 
 // Join returns the context for the handler of a request, for routers that have a
 // form of middleware of their own. The request must be refused on an error, which
-// is one of Policy.Join's.
+// is one of Policy.Join's. The reply has no receipt: see [carry.Policy.Serve].
 func Join(r *nethttp.Request, cfg Config) (ctx context.Context, err error) {
-	var received carry.Received
-	for name, values := range r.Header {
-		if carry.IsKey(name) { // Add would have each call copy all others to the heap
-			received.Add(name, values)
-		}
-	}
-	return cfg.Join(r.Context(), &received)
+	return cfg.Join(r.Context(), carry.Headers(r.Header))
 }

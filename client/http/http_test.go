@@ -92,7 +92,7 @@ func TestTheHeaderIsWrittenAsSeataDoes(t *testing.T) {
 	r := (&nethttp.Request{}).WithContext(xid.NewContext(context.Background(), theXID))
 	_, err := transport.RoundTrip(r)
 	assert.ErrorIs(t, err, io.EOF)
-	assert.Equal(t, nethttp.Header{"TX_XID": {theXID}, "TX_BRANCH_TYPE": {"AT"}}, sent)
+	assert.Equal(t, nethttp.Header{"TX_XID": {theXID}, "TX_BRANCH_TYPE": {"AT"}, "Qiao-Call": {theXID}}, sent)
 	assert.Nil(t, r.Header)
 }
 

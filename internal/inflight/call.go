@@ -34,12 +34,16 @@ func NewCall(ctx context.Context) *Call {
 	defer s.mu.Unlock()
 	s.calls++
 	if s.id != 0 {
-		c.scope, c.Path = s, s.call.Path+strconv.FormatUint(s.calls, 36)+"."
-		if len(c.Path) > ext.MaxPath {
-			c.Path = s.call.Path
-		}
+		c.scope, c.Path = s, s.callPath(s.calls)
 	}
 	return c
+}
+
+func (s *Scope) callPath(number uint64) string {
+	if path := s.call.Path + s.later + strconv.FormatUint(number, 36) + "."; len(path) <= ext.MaxPath {
+		return path
+	}
+	return s.call.Path + s.later
 }
 
 // Accept makes r a part of the scope's receipt, in place of what the call had contributed.
@@ -67,6 +71,27 @@ func (s *Scope) Receipt() ext.Receipt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.receipt(s.id != 0)
+}
+
+// Provisional is Receipt for a reply that begins while its handler runs. The final receipt may never be read, so this
+// one leaves the scope's open and further calls unverified. Another run of the handler gets other paths for the latter.
+func (s *Scope) Provisional() ext.Receipt {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	r := s.receipt(s.id != 0)
+	if s.id == 0 {
+		return r
+	}
+	for n := range s.calls {
+		if path := s.callPath(n + 1); !slices.ContainsFunc(s.answered, func(c *Call) bool { return c.Path == path }) {
+			r.Unverified = append(r.Unverified, path)
+		}
+	}
+	if step := "0" + strconv.FormatUint(s.id>>40, 36) + "."; len(s.call.Path+step) <= ext.MaxPath { // no call's number begins with 0
+		s.later = step
+	}
+	r.Unverified = append(r.Unverified, s.call.Path+s.later)
+	return r
 }
 
 func (s *Scope) receipt(listed bool) ext.Receipt {

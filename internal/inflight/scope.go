@@ -27,8 +27,10 @@ type Scope struct {
 	branches uint64
 	calls    uint64
 	answered []*Call
-	writes   map[*Op]struct{}
-	tasks    int
+	// later is the step that Provisional adds to the paths of further calls.
+	later  string
+	writes map[*Op]struct{}
+	tasks  int
 	// tasksDone is closed when tasks returns to 0 or the scope fails. It is nil until the first task.
 	tasksDone chan struct{}
 	err       error

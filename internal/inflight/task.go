@@ -76,6 +76,13 @@ func (s *Scope) Busy() bool {
 	return s.tasks > 0
 }
 
+// HasTasks reports whether a task was ever started.
+func (s *Scope) HasTasks() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.tasksDone != nil
+}
+
 // wait releases s.mu meanwhile.
 func (s *Scope) wait(ctx context.Context) error {
 	for s.tasks > 0 && s.err == nil {

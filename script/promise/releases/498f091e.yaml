@@ -1,5 +1,9 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
+  - package: client/http
+    tests: [TestTheHeaderIsWrittenAsSeataDoes]
+    output: Qiao-Call
+    corrects: a call had only headers that proxies drop unnoticed; Seata's two are unchanged
   - package: client/naming/file
     tests: [TestMistakes]
     output: 'grouplist=\$\{TC:h:1\}'

@@ -1,4 +1,10 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
+differences:
+  - package: client/http
+    tests: [TestTheHeaderIsWrittenAsSeataDoes]
+    output: Qiao-Call
+    corrects: a call had only headers that proxies drop unnoticed; Seata's two are unchanged
+
 shared:
   internal/claim: internal/claim
   internal/exactjson: internal/exactjson

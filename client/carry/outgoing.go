@@ -1,0 +1,149 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// ErrNoReceipt is the error of a call that succeeded without the receipt that [RequireReceipt] demands.
+var ErrNoReceipt = errors.New("the reply has no receipt, so the service may have worked outside of the transaction")
+
+var errCalleeFailed = errors.New("the service failed after it had begun its reply")
+
+type requireKey struct{}
+
+// RequireReceipt returns a context whose calls in a transaction must bring a receipt. A success without one fails with
+// [ErrNoReceipt], and the transaction's function or handler fails too, even if it ignores that error.
+func RequireReceipt(ctx context.Context) context.Context {
+	return context.WithValue(ctx, requireKey{}, true)
+}
+
+// filterKey holds the nearest *Outgoing or *Incoming. If several filters see one call, the outermost handles its receipt.
+type filterKey struct{}
+
+// Outgoing is a call that this service makes. Its methods may be called concurrently.
+type Outgoing struct {
+	context func() context.Context
+	name    string
+	value   string // of KeyCall
+	// call is nil outside of a transaction, and inside of another filter.
+	call *inflight.Call
+
+	mu       sync.Mutex
+	required bool
+	answered bool
+	receipt  *ext.Receipt
+}
+
+// Send begins a call, which must be made with the returned context. name identifies the called method in errors.
+// header holds the request's headers so far, and may be nil.
+func Send(ctx context.Context, name string, header map[string][]string) (context.Context, *Outgoing) {
+	o := &Outgoing{context: func() context.Context { return ctx }, name: name, required: ctx.Value(requireKey{}) != nil}
+	if xid.FromContext(ctx) == "" {
+		o.value = ext.Call{XID: xid.Owner(ctx), BranchType: settlesType}.String()
+		return ctx, o
+	}
+	if outer, ok := ctx.Value(filterKey{}).(*Outgoing); ok && outer.covers(o, header) {
+		o.value = outer.value
+		return ctx, o
+	}
+	o.call = inflight.NewCall(ctx)
+	o.value = o.call.String()
+	return context.WithValue(ctx, filterKey{}, o), o
+}
+
+// covers reports whether inner is the same call, and if so takes over its demand for a receipt.
+func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	same := !o.answered && o.call.XID == xid.FromContext(inner.context()) &&
+		(o.name == inner.name || slices.Contains(header[KeyCall], o.value))
+	o.required = o.required || same && inner.required
+	return same
+}
+
+// Replace is like the function [Replace], but its pairs also ask for a receipt. header may be nil.
+func (o *Outgoing) Replace(header map[string][]string) [][2]string {
+	pairs := Replace(o.context(), header)
+	if pairs == nil {
+		return nil
+	}
+	return append(pairs, [2]string{KeyCall, o.value})
+}
+
+// Done records the call's outcome, and returns the error for the application: err, or why a success cannot count.
+// headers are those of the reply, and then its trailers. Done removes the receipt from them, so that it is not passed on.
+//
+// For a streamed reply, call Done when it begins, and again when it ends or breaks.
+func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
+	return o.done(err, true, headers)
+}
+
+// Pending is Done for a reply that has begun well, but whose receipt may come only in its trailers.
+func (o *Outgoing) Pending(header map[string][]string) {
+	_ = o.done(nil, false, []map[string][]string{header})
+}
+
+func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {
+	if o.call == nil {
+		return err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	ctx := o.context()
+	receipt, failed := takeReceipt(o.call.XID, headers)
+	if failed && err == nil {
+		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
+	}
+	o.answered = true
+	if receipt != nil {
+		o.receipt = receipt
+	}
+	switch {
+	case err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx)):
+		o.call.Withdraw()
+	case o.receipt != nil:
+		o.call.Accept(*o.receipt)
+	case o.required && due:
+		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error()})
+		inflight.ScopeOf(ctx).Fail(err)
+		o.call.Withdraw()
+	default:
+		o.call.Unverified()
+	}
+	return err
+}
+
+// takeReceipt removes all receipts from headers, and returns the last that is valid for transaction x.
+func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, failed bool) {
+	for _, header := range headers {
+		for key, values := range header {
+			if !strings.EqualFold(key, KeyReceipt) {
+				continue
+			}
+			delete(header, key)
+			for text := range strings.SplitSeq(strings.Join(values, ","), ",") {
+				text = strings.TrimSpace(text)
+				if r, ok := ext.ParseReceipt(text); ok && r.Transaction == xid.ID(x) {
+					receipt, failed = &r, false
+				} else if text == failedReceipt(x) {
+					receipt, failed = nil, true
+				}
+			}
+		}
+	}
+	return receipt, failed
+}
+
+// failedReceipt revokes a provisional receipt. Aborting the reply is not enough, since frameworks recover from that.
+func failedReceipt(x string) string { return fmt.Sprint(xid.ID(x), " failed") }

@@ -1,0 +1,68 @@
+package gin
+
+import (
+	"bufio"
+	"net"
+	nethttp "net/http"
+
+	gogin "github.com/gin-gonic/gin"
+)
+
+// writer is gin's ResponseWriter on top of one that holds the reply back. The embedded one keeps the status.
+type writer struct {
+	gogin.ResponseWriter
+	held nethttp.ResponseWriter
+	size int // -1 until the header is written
+}
+
+func (w *writer) Unwrap() nethttp.ResponseWriter { return w.held }
+func (w *writer) Size() int                      { return w.size }
+func (w *writer) Written() bool                  { return w.size >= 0 }
+
+func (w *writer) WriteHeader(status int) {
+	if !w.Written() {
+		w.ResponseWriter.WriteHeader(status)
+	}
+}
+
+func (w *writer) WriteHeaderNow() {
+	if !w.Written() {
+		w.size = 0
+		w.held.WriteHeader(w.Status())
+	}
+}
+
+func (w *writer) Write(p []byte) (int, error) {
+	w.WriteHeaderNow()
+	n, err := w.held.Write(p)
+	w.size += n
+	return n, err
+}
+
+func (w *writer) WriteString(s string) (int, error) { return w.Write([]byte(s)) }
+
+func (w *writer) Flush() {
+	w.WriteHeaderNow()
+	_ = nethttp.NewResponseController(w.held).Flush()
+}
+
+func (w *writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	w.size = max(w.size, 0)
+	return nethttp.NewResponseController(w.held).Hijack()
+}
+
+// sink receives the held reply. It writes the header at once only if the handler has, since outer middleware may
+// otherwise still change it.
+type sink struct {
+	gogin.ResponseWriter
+	handler *writer
+}
+
+func (s sink) Unwrap() nethttp.ResponseWriter { return s.ResponseWriter }
+
+func (s sink) WriteHeader(status int) {
+	s.ResponseWriter.WriteHeader(status)
+	if s.handler.Written() {
+		s.WriteHeaderNow()
+	}
+}

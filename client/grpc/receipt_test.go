@@ -1,0 +1,88 @@
+package grpc_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+	gogrpc "google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"github.com/qiao-tx/qiao/client/carry"
+	qiaogrpc "github.com/qiao-tx/qiao/client/grpc"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
+)
+
+// running is a service that runs fn for a call, and for a stream after its first message.
+func running(fn carrytest.Func) *handlers {
+	return &handlers{
+		ask: func(ctx context.Context, _ string) (string, error) { return "", fn(ctx) },
+		talk: func(ctx context.Context, _ func() (string, error), send func(string) error) error {
+			return errors.Join(send(""), fn(ctx))
+		},
+	}
+}
+
+func asking(conn *gogrpc.ClientConn) carrytest.Func {
+	return func(ctx context.Context) error {
+		_, err := ask(ctx, conn, "")
+		return err
+	}
+}
+
+func listening(conn *gogrpc.ClientConn) carrytest.Func {
+	return func(ctx context.Context) error {
+		s, err := talk(ctx, conn)
+		for err == nil {
+			_, err = s.hear()
+		}
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		return err
+	}
+}
+
+func TestReceipts(t *testing.T) {
+	for name, call := range map[string]func(*gogrpc.ClientConn) carrytest.Func{"unary": asking, "stream": listening} {
+		t.Run(name, func(t *testing.T) {
+			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func { return call(dial(t, serve(t, running(fn), carry.Policy{}))) })
+		})
+		t.Run(name+", stacked", func(t *testing.T) {
+			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
+				target := serve(t, running(fn), carry.Policy{}, qiaogrpc.ServerOptions(carry.Policy{})...)
+				return call(dial(t, target, append(qiaogrpc.DialOptions(), qiaogrpc.DialOptions()...)...))
+			})
+		})
+	}
+}
+
+func TestAStreamThatIsCancelledAfterItsAnswer(t *testing.T) {
+	ctx, tx := carrytest.Begin(t, true)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s, err := talk(ctx, dial(t, serve(t, &handlers{talk: func(ctx context.Context, _ func() (string, error), send func(string) error) error {
+		err := errors.Join(tx.Write(ctx), send("done"))
+		<-ctx.Done()
+		return err
+	}}, carry.Policy{})))
+	require.NoError(t, err)
+	_, err = s.hear()
+	require.NoError(t, err)
+	cancel()
+	_, err = s.hear()
+	require.Error(t, err)
+	require.Equal(t, "known", tx.Branches())
+}
+
+func TestMetadataForwardedWithoutTheInterceptor(t *testing.T) {
+	ctx, tx := carrytest.Begin(t, true)
+	last := asking(dial(t, serve(t, running(tx.Write), carry.Policy{}), gogrpc.EmptyDialOption{}))
+	require.NoError(t, asking(dial(t, serve(t, running(func(ctx context.Context) error {
+		md, _ := metadata.FromIncomingContext(ctx)
+		return last(metadata.NewOutgoingContext(ctx, md))
+	}), carry.Policy{})))(ctx))
+	require.Equal(t, "unverified", tx.Branches())
+}

@@ -1,0 +1,119 @@
+// Package httpreply adds the receipt to the reply of an HTTP handler.
+package httpreply
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptrace"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+const trailerKey = http.TrailerPrefix + carry.KeyReceipt
+
+// Serve calls next for the call in, whose context r has.
+func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next http.HandlerFunc) {
+	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), head: r.Method == http.MethodHead}
+	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
+	r = w.watchForwarding(r)
+	before := maps.Clone(base.Header())
+	defer func() {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if !w.finished { // whoever recovers from the panic must find what the handler has written
+			_ = w.release()
+			w.finished = true
+		}
+	}()
+	receipt, err := in.Run(r.Context(), func() error {
+		next(w.withOptionalMethods(), r)
+		w.adoptReceipt()
+		w.checkAccepted(r)
+		return nil
+	})
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.finished = true
+	failed := err != nil && w.status < http.StatusBadRequest
+	switch {
+	case w.hijacked:
+	case w.sent:
+		setReceipt(base.Header(), trailerKey, receipt)
+		if failed {
+			_ = http.NewResponseController(base).SetWriteDeadline(time.Unix(1, 0)) // in case the panic is recovered
+			panic(http.ErrAbortHandler)
+		}
+		_ = w.writeHeld()
+	case failed:
+		clear(base.Header())
+		maps.Copy(base.Header(), before)
+		http.Error(base, err.Error(), http.StatusInternalServerError)
+	case w.status == 0: // outer middleware may still write the reply, as Echo does with errors
+		setReceipt(base.Header(), carry.KeyReceipt, receipt)
+	default:
+		_ = w.send(receipt)
+	}
+}
+
+func setReceipt(header http.Header, key, receipt string) {
+	if receipt != "" {
+		header[key] = []string{receipt}
+	}
+}
+
+// watchForwarding notices if the handler sends the request's headers on without Qiao's transport.
+func (w *writer) watchForwarding(r *http.Request) *http.Request {
+	watched := carry.KeyCall
+	if r.Header[watched] == nil {
+		watched = xid.Key
+	}
+	received := r.Header.Get(watched)
+	return r.WithContext(httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{
+		WroteHeaderField: func(key string, values []string) {
+			if strings.EqualFold(key, watched) && slices.Contains(values, received) {
+				w.in.Relayed()
+			}
+		},
+	}))
+}
+
+// adoptReceipt takes over a receipt that the handler has copied from another service's reply.
+func (w *writer) adoptReceipt() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.sent {
+		w.adopt(w.base.Header()[trailerKey])
+	} else {
+		w.adopt(w.header[carry.KeyReceipt])
+	}
+}
+
+func (w *writer) adopt(receipts []string) {
+	// Any other receipt is from a cache, and must not make the call unverified.
+	if slices.ContainsFunc(receipts, func(text string) bool { return strings.HasPrefix(text+" ", w.prefix) }) {
+		w.in.Relayed(http.Header{carry.KeyReceipt: receipts})
+	}
+}
+
+// checkAccepted reports a handler that promises work for later, when the transaction may have ended.
+func (w *writer) checkAccepted(r *http.Request) {
+	ctx := r.Context()
+	// Under other branch types, writes are no branches, so the scope does not see them.
+	if !w.scope.Idle() || w.status != http.StatusAccepted || xid.BranchType(ctx) != xid.TypeAT {
+		return
+	}
+	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: xid.FromContext(ctx), Cause: cause})
+	if w.scope.Checked() {
+		w.scope.Fail(errors.New(cause + "; start that work with tm.Go"))
+	}
+}
