@@ -21,6 +21,7 @@ import (
 	goconnect "connectrpc.com/connect"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -70,6 +71,9 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		defer func() { op.Done(err) }()
 	}
 	ctx, call := carry.Send(ctx, request.Spec().Procedure, nil)
+	if err := callfault.Inject(ctx, callfault.RPC, request.Spec().Procedure, func() { _, _ = callWithHeaders(ctx, call, next, request) }); err != nil {
+		return nil, call.Done(goconnect.NewError(goconnect.CodeUnavailable, err))
+	}
 	response, err := callWithHeaders(ctx, call, next, request)
 	if err != nil {
 		return response, call.Done(err, metadata(err))

@@ -38,13 +38,15 @@ func TestReceipts(t *testing.T) {
 				return goconnect.NewClient[text, text](server.Client(), server.URL+procedure, protocol, with)
 			}
 			t.Run(name+"/"+filters+"/unary", func(t *testing.T) {
-				carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
+				serve := func(fn carrytest.Func) carrytest.Func {
 					c := connect(goconnect.NewUnaryHandlerSimple(procedure, func(ctx context.Context, m *text) (*text, error) { return m, fn(ctx) }, with))
 					return func(ctx context.Context) error {
 						_, err := c.CallUnary(ctx, goconnect.NewRequest(new(text)))
 						return err
 					}
-				})
+				}
+				carrytest.Run(t, serve)
+				carrytest.Faults(t, serve)
 			})
 			if filters == "transport" && name != "gRPC" {
 				continue // these have a stream's error in its body

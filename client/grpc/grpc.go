@@ -29,6 +29,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -59,6 +60,9 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	op := inflight.StartCall(xid.FromContext(ctx), method)
 	defer func() { op.Done(err) }()
 	ctx, call := outgoing(ctx, method)
+	if err := callfault.Inject(ctx, callfault.RPC, method, func() { _ = invoke(ctx, method, request, reply, conn, opts...) }); err != nil {
+		return call.Done(status.Error(codes.Unavailable, err.Error()))
+	}
 	var header, trailer metadata.MD
 	err = invoke(ctx, method, request, reply, conn, append(slices.Clip(opts), gogrpc.Header(&header), gogrpc.Trailer(&trailer))...)
 	return call.Done(err, header, trailer)

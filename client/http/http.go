@@ -61,7 +61,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		op := inflight.StartCall(xid.FromContext(ctx), name)
 		defer func() { op.Done(failure(response, err)) }()
 	}
-	if response, err = t.base().RoundTrip(r); err != nil || response == nil {
+	if response, err = t.send(r, name); err != nil || response == nil {
 		return response, call.Done(err)
 	}
 	acceptRedirects(ctx, name, response)
@@ -80,10 +80,13 @@ func awaited(r *nethttp.Request) bool {
 	case "", nethttp.MethodGet, nethttp.MethodHead, nethttp.MethodOptions, nethttp.MethodTrace, nethttp.MethodConnect:
 		return false
 	}
+	return r.URL != nil && !isStream(r)
+}
+
+func isStream(r *nethttp.Request) bool {
 	content := r.Header.Get("Content-Type")
-	stream := r.Header.Get("Accept") == "text/event-stream" || strings.HasPrefix(content, "application/connect+") ||
+	return r.Header.Get("Accept") == "text/event-stream" || strings.HasPrefix(content, "application/connect+") ||
 		strings.HasPrefix(content, "application/grpc") && r.ContentLength <= 0
-	return r.URL != nil && !stream
 }
 
 func failure(response *nethttp.Response, err error) error {

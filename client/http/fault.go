@@ -1,0 +1,43 @@
+package http
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io"
+	nethttp "net/http"
+	"strings"
+
+	"github.com/qiao-tx/qiao/internal/callfault"
+)
+
+// send passes a request to Base, after the fault that server/txtest may have planned for it. It may replace r's body.
+func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, error) {
+	if !isStream(r) {
+		var unreadable error
+		lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
+		if err := cmp.Or(unreadable, lost); err != nil {
+			return nil, err
+		}
+	}
+	return t.base().RoundTrip(r)
+}
+
+// sendAndDiscard sends a copy of r. It fails only if r's body does.
+func (t *Transport) sendAndDiscard(r *nethttp.Request) error {
+	first := r.Clone(r.Context())
+	if r.Body != nil && r.Body != nethttp.NoBody {
+		body, err := io.ReadAll(r.Body)
+		if err = errors.Join(err, r.Body.Close()); err != nil {
+			return err
+		}
+		first.Body, r.Body = io.NopCloser(bytes.NewReader(body)), io.NopCloser(bytes.NewReader(body))
+	}
+	if response, _ := t.base().RoundTrip(first); response != nil && response.Body != nil {
+		if awaited(r) && !strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+			_, _ = io.Copy(io.Discard, response.Body) // lets the handler finish
+		}
+		_ = response.Body.Close()
+	}
+	return nil
+}

@@ -1,0 +1,33 @@
+package carrytest
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Faults tests that server/txtest can lose and repeat a framework's unary calls. serve is as for Run.
+func Faults(t *testing.T, serve func(handler Func) Func) {
+	const coordinator = "faults:8091"
+	x := xid.New(coordinator, lastID.Add(1))
+	ctx, scope := inflight.Enter(xid.NewContext(t.Context(), x), ext.Call{XID: x, Path: "1.", Checked: true})
+	tx := &Tx{scope: scope}
+	remote := serve(tx.Write)
+	var next atomic.Uint32
+	defer callfault.Install(coordinator, func(callfault.Kind, string) callfault.Fault { return callfault.Fault(next.Swap(0)) })()
+	call := func(ctx context.Context, f callfault.Fault) error {
+		next.Store(uint32(f))
+		return remote(ctx)
+	}
+	require.NoError(t, call(ctx, callfault.Repeat))
+	require.Equal(t, "orphan known", tx.Branches())
+	require.ErrorContains(t, call(inflight.AcceptErrors(ctx), callfault.LoseReply), "lost the reply")
+	require.Equal(t, "orphan known orphan", tx.Branches())
+}
