@@ -30,15 +30,19 @@ type consumerFilter struct{ cfg Config }
 func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	removeTransaction(inv.Attachments())
 	ctx = withoutHeaders(ctx)
-	call, ok := carry.From(ctx)
-	if !ok {
-		for _, pair := range carry.Pairs(ctx) {
-			inv.SetAttachment(pair[0], pair[1])
-		}
+	if xid.Owner(ctx) == "" {
 		return next.Invoke(ctx, inv)
 	}
-	if err := write(call, next, inv); err != nil {
-		return &result.RPCResult{Err: fmt.Errorf("call of %s: %w", inv.MethodName(), err)}
+	if xid.FromContext(ctx) == "" {
+		ctx, _ = send(ctx, next, inv)
+		return next.Invoke(ctx, inv)
+	}
+	if next.GetURL().Protocol == constant.TriProtocol {
+		convert, err := headerConvert(inv)
+		if err != nil {
+			return &result.RPCResult{Err: fmt.Errorf("call of %s: %w", inv.MethodName(), err)}
+		}
+		inv.SetAttachment(keyHeaderConvert, convert)
 	}
 	if f.cfg.AllowRetries {
 		return invoke(ctx, next, inv)
@@ -49,8 +53,10 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 // invoke sends a call. Java's exceptions come as results of generic calls over triple; without an error the transaction would
 // commit what the provider did not do.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	call := inflight.StartCall(xid.FromContext(ctx), inv.MethodName()) // of a stream, only its opening
-	defer call.Done(nil)                                               // after a panic
+	op := inflight.StartCall(xid.FromContext(ctx), inv.MethodName()) // of a stream, only its opening
+	defer op.Done(nil)                                               // after a panic
+	ctx, call := send(ctx, next, inv)
+	done := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
 	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
 		if thrown, ok := (*reply).(java_exception.Throwabler); ok {
@@ -58,7 +64,8 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 			answer.SetError(thrown)
 		}
 	}
-	call.Done(answer.Error())
+	answer.SetError(done(answer))
+	op.Done(answer.Error())
 	return answer
 }
 
@@ -67,19 +74,17 @@ func (consumerFilter) OnResponse(_ context.Context, r result.Result, _ base.Invo
 	return r
 }
 
-// write sets the attachments as plain strings: Java casts them to String.
-func write(call carry.Call, next base.Invoker, inv base.Invocation) error {
-	inv.SetAttachment(xid.Key, call.XID)
-	inv.SetAttachment(xid.KeyBranchType, call.BranchType)
-	if next.GetURL().Protocol != constant.TriProtocol {
-		return nil
+// send begins a call, and sets its attachments as plain strings: Java casts them to String.
+func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.Context, *carry.Outgoing) {
+	to := target(next, inv)
+	ctx, call := carry.Send(ctx, to, nil)
+	for _, pair := range call.Replace(nil) {
+		if pair[0] == carry.KeyCall {
+			pair[1] += targetParameter + url.PathEscape(to)
+		}
+		inv.SetAttachment(pair[0], pair[1])
 	}
-	convert, err := headerConvert(inv)
-	if err != nil {
-		return err
-	}
-	inv.SetAttachment(keyHeaderConvert, convert)
-	return nil
+	return ctx, call
 }
 
 // headerConvert tells Dubbo Java the case of our keys, which arrive in lower case,

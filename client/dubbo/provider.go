@@ -27,20 +27,30 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		if value == "" && next.GetURL().Protocol == constant.DubboProtocol {
 			continue // dubbo-go makes it of Java's null
 		}
-		received.Add(key, value)
+		if !forwarded(key, next, inv) {
+			received.Add(key, value)
+		}
 	}
 	// The map is also the one that the handler's own calls forward, and that
 	// dubbo-go sends back with the answer.
 	removeTransaction(inv.Attachments())
 	delete(inv.Attachments(), keyHeaderConvert)
-	ctx, err := f.policy.Join(ctx, &received)
+	ctx, in, err := f.policy.Serve(ctx, &received)
 	if err != nil {
 		return &result.RPCResult{Err: refusal(next, inv, err)}
 	}
 	sent := slices.Collect(maps.Keys(inv.Attachments()))
-	answer := next.Invoke(ctx, inv)
-	if answer.Error() != nil {
+	var answer result.Result
+	receipt, err := in.Run(ctx, func() error {
+		answer = next.Invoke(ctx, inv)
+		return answer.Error()
+	})
+	if err != nil {
+		answer.SetError(err)
 		tellJava(next, answer, sent)
+	}
+	if receipt != "" {
+		attachReceipt(answer, inv, receipt)
 	}
 	return answer
 }

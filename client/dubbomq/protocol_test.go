@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/dubbomq/internal/direct"
 	"github.com/qiao-tx/qiao/internal/testing/onetrace"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -45,6 +46,14 @@ func TestCallCarriesXIDDeadlineAndErrors(t *testing.T) {
 		_, err = call(ctx, strings.Repeat("x", maxFrame))
 		require.ErrorContains(t, err, "exceeds the limit")
 		assert.Equal(t, []string{x, x}, keys)
+	}))
+}
+
+func TestTheReplyHasAReceipt(t *testing.T) {
+	call := new(fakeBroker).serve(t, noWork)
+	require.NoError(t, inTransaction(t, func(ctx context.Context, _ string) {
+		_, err := call(carry.RequireReceipt(ctx), "hat")
+		require.NoError(t, err)
 	}))
 }
 

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -186,7 +187,9 @@ func (s *provider) claim(ctx context.Context, id string, inv base.Invocation) er
 	var received carry.Received
 	headers := propagation.MapCarrier{}
 	for key, value := range inv.Attachments() {
-		received.Add(key, value)
+		if !strings.EqualFold(key, carry.KeyCall) { // only the filter can tell whether it was forwarded
+			received.Add(key, value)
+		}
 		headers[key], _ = inv.GetAttachment(key)
 	}
 	// The provider's filter decides about a malformed XID. Such a call joins no transaction.
