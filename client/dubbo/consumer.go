@@ -14,6 +14,7 @@ import (
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -56,6 +57,10 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 	op := inflight.StartCall(xid.FromContext(ctx), inv.MethodName()) // of a stream, only its opening
 	defer op.Done(nil)                                               // after a panic
 	ctx, call := send(ctx, next, inv)
+	if err := injectFault(ctx, next, inv); err != nil {
+		op.Done(err)
+		return &result.RPCResult{Err: call.Done(err)}
+	}
 	done := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
 	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
@@ -67,6 +72,15 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 	answer.SetError(done(answer))
 	op.Done(answer.Error())
 	return answer
+}
+
+// injectFault applies what server/txtest has planned for a call that waits for one reply.
+func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) error {
+	if inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) != constant.CallUnary ||
+		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" {
+		return nil
+	}
+	return callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, inv) })
 }
 
 // OnResponse implements filter.Filter.

@@ -33,6 +33,12 @@ func TestReceipts(t *testing.T) {
 	})
 }
 
+func TestInjectedFaults(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		carrytest.Faults(t, func(fn carrytest.Func) carrytest.Func { return p.dial(t, p.serve(t, &Runner{fn}, nil)).run })
+	})
+}
+
 func TestReceiptsOfStackedFilters(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
