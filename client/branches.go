@@ -36,6 +36,9 @@ func (b branches) RegisterResource(ctx context.Context, r rm.Resource) error {
 	if aware, ok := r.(rm.ApplicationAware); ok {
 		aware.SetApplicationID(c.identity().ApplicationID)
 	}
+	if s, ok := r.(ext.Sighter); ok {
+		s.AnnounceBy(func(hazards ...ext.Hazard) { c.announce(r.ID(), hazards) })
+	}
 	if err := c.resources.Add(r); err != nil {
 		return fmt.Errorf("%s: %w", op, err)
 	}

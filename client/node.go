@@ -270,15 +270,12 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 	}
 }
 
-// maxDatabases keeps the head map of a registration within a frame.
-const maxDatabases = 16 << 10
-
 // registerResources registers resources with the node. An empty list announces the
 // resource manager.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
 	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed))}
-	if databases := strings.Join(c.resources.DatabaseIDs(ids), ","); l.qiao() && strings.Trim(databases, ",") != "" && len(databases) < maxDatabases {
-		hello.Databases = databases
+	if l.qiao() {
+		c.describeDatabases(&hello, ids)
 	}
 	answer, err := l.conn.Call(ctx, &protocol.RegisterRM{
 		Identity: c.identity(), ResourceIDs: strings.Join(ids, ","),

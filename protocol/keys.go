@@ -43,6 +43,7 @@ const (
 	HeadRelease      = "qiao-release"
 	HeadRequest      = "qiao-request"
 	HeadReserve      = "qiao-reserve"
+	HeadServers      = "qiao-servers"
 	HeadShared       = "qiao-shared"
 	HeadSharing      = "qiao-sharing"
 	HeadStatus       = "qiao-status"

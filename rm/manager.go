@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -103,6 +104,17 @@ func (m *Manager) DatabaseIDs(ids []string) []string {
 	return all
 }
 
+// Sighting returns the latest one of the resources with this id.
+func (m *Manager) Sighting(id string) (latest ext.Sighting) {
+	for _, kind := range []protocol.BranchType{protocol.TypeAT, protocol.TypeXA} {
+		r, _ := m.find(kind, id)
+		if s, ok := r.(ext.Sighter); ok && s.Sighting().At.After(latest.At) {
+			latest = s.Sighting()
+		}
+	}
+	return latest
+}
+
 func (m *Manager) find(kind protocol.BranchType, id string) (Resource, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
@@ -184,10 +196,14 @@ var (
 
 func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) protocol.BranchOutcome {
 	answer := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
+	ctx, missing := phasetwo.WatchMissing(ctx)
 	status, err := m.call(ctx, p, o)
 	switch {
 	case err == nil && status == p.done, err == nil && o.Type == protocol.TypeSaga && status != protocol.BranchUnknown:
 		answer.Status = status // a saga that is ordered forward may come back, and the reverse
+		if missing.Load() {
+			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
+		}
 		return answer
 	case err == nil:
 		err = fmt.Errorf("the resource answered %s to %s", status, p.name)

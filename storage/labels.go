@@ -19,6 +19,8 @@ const (
 	LabelCause = "cause"
 	// LabelParticipants is State.Participants at the decision, after which completed branches are removed.
 	LabelParticipants = "with"
+	// LabelResources has hashes of the resources of the branches at the decision.
+	LabelResources = "on"
 	// LabelRestored is the time of the backup from which an undecided transaction was restored.
 	LabelRestored = "restored"
 )

@@ -36,6 +36,7 @@ whether their clocks agree, which services do not answer though transactions wai
 them, what waits for an operator, and which hazards were reported. With --config it checks a server's settings and
 the disk of its data directory, and asks that server or its cluster; with --dsn, whether a service's database can take part
 in AT transactions, which of its tables AT refuses, whether another cluster of coordinators uses it,
+whether a crash or a fail-over can lose its commits,
 which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
 A NOTE is about what may be in order.`,
 		Example: `  qiao doctor
@@ -45,7 +46,7 @@ A NOTE is about what may be in order.`,
 		RunE: d.run,
 	}
 	d.flags(cmd.Flags())
-	cmd.Flags().StringVar(&d.driver, "driver", "mysql", "of --dsn: mysql (MariaDB too), pgx (PostgreSQL) or sqlite")
+	cmd.Flags().StringVar(&d.driver, "driver", "", "of --dsn: mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a DSN of PostgreSQL, otherwise mysql)")
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "a service's `database`, as the service names it")
 	cmd.Flags().StringVar(&d.trustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
 	return cmd
@@ -60,6 +61,11 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 	if err == nil && d.dsn != "" {
+		if d.driver == "" {
+			if d.driver = "mysql"; driverOf(d.dsn) == "pgx" {
+				d.driver = "pgx"
+			}
+		}
 		err = cmp.Or(checkDatabase(d.driver, d.dsn), existingFile(d.driver, d.dsn))
 	}
 	if err != nil {

@@ -66,11 +66,13 @@ func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
 	flags.StringVar(&f.Application, "application", "", "only those begun by this `application`")
 	flags.StringVar(&f.Group, "group", "", "only those of this transaction `group`")
 	flags.StringVar(&f.Service, "service", "", "only those in which this `application` took part")
+	flags.StringVar(&f.Resource, "resource", "", "only those with a branch on the resource with this `id`, or whose resources are unknown")
 	flags.StringSliceVar(&f.Statuses, "status", nil, "only those with one of these `outcomes`: Committed, Rollbacked, TimeoutRollbacked")
 	flags.BoolVar(&f.Failed, "failed", false, "only those that were not committed")
 	flags.StringVar(&f.Cause, "cause", "", "only those with this `text` in the cause of their rollback")
 	flags.Func("since", "only those that ended at this `time` or later: "+timeForms, timeSetter(&f.Since))
 	flags.Func("until", "only those that ended before this `time`", timeSetter(&f.Until))
+	flags.Func("began-before", "only those that began before this `time`", timeSetter(&f.BeganBefore))
 }
 
 const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or '2026-01-31 14:00', or RFC 3339"

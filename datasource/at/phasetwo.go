@@ -4,13 +4,19 @@ import (
 	"context"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
 
 // Commit answers when the undo record is deleted, so that a process which is killed leaves none behind: the phase-two
 // request is retried elsewhere. Nobody waits for this answer; the change itself was committed in phase one.
 func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	if ext.LocksOnly(b.ApplicationData) {
+		return protocol.BranchPhaseTwoCommitted, nil
+	}
+	r.server.Used()
 	return r.source.UndoLog.Commit(ctx, b)
 }
 
@@ -18,6 +24,8 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 // record that Java alone can read, and any error of the database, is retryable; rows that others changed are not. When
 // ctx ends first, the work goes on, and the next call waits for the same.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	r.server.Used()
+	r.source.UndoLog.Forget(undolog.Key{XID: b.XID, BranchID: b.ID})
 	return r.rollbacks.Rollback(ctx, b, r.origin)
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/capability"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/failover"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
@@ -38,6 +39,7 @@ type Resource struct {
 	// pool holds the connections of phase two.
 	pool      *sidepool.Pool
 	rollbacks *rollback.Runner
+	server    failover.Watcher
 	closed    atomic.Bool
 	// named keeps a later registration from changing the origin while it is in use.
 	named sync.Once
@@ -53,15 +55,6 @@ var (
 
 // ID is the resource id.
 func (r *Resource) ID() string { return r.source.ResourceID }
-
-// DatabaseID implements rm.DatabaseTeller: it is made of what the server says of itself and of undo_log, so that services
-// that write the server's address differently have the same.
-func (r *Resource) DatabaseID() string {
-	if r.source.Dialect.Capabilities().Embedded {
-		return "" // it has no address that could be written in two ways
-	}
-	return r.origin.Server
-}
 
 // SetApplicationID implements rm.ApplicationAware.
 func (r *Resource) SetApplicationID(id string) {
@@ -131,6 +124,7 @@ func (r *Resource) open(ctx context.Context) (err error) {
 	// This saves each of the first callers the question. A missing privilege is reported by the first change.
 	_ = r.pool.Do(ctx, func(q *sidepool.Session) error { return s.UndoLog.CheckPrivileges(ctx, q) })
 	r.rollbacks = rollback.New(s.Dialect, r.pool, s.UndoLog, s.Dialect.Tables())
+	r.watchServer(ctx)
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		return fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err)
 	}
@@ -213,6 +207,7 @@ func (r *Resource) close() error {
 	if r.rollbacks != nil {
 		var deleting sync.WaitGroup
 		deleting.Go(r.source.UndoLog.Close) // it may hang, and rollbacks must be cancelled all the same
+		deleting.Go(r.server.Close)
 		r.rollbacks.Close()
 		deleting.Wait()
 	}

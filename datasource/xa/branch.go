@@ -20,6 +20,8 @@ type branch struct {
 	tx     *localTx
 	// doomed: phase two rolls back, so phase one must not go on.
 	doomed atomic.Bool
+	// tried: this process may have finished the branch.
+	tried atomic.Bool
 	// phaseOneDone is closed when phase one has ended. How it ended is final then.
 	phaseOneDone chan struct{}
 	end          phaseOneEnd

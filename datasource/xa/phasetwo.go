@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -68,6 +70,7 @@ func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSt
 
 func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protocol.BranchStatus, error) {
 	n := name{order.XID, order.ID}
+	r.server.Used()
 	b, mine := r.branches.find(order)
 	if b != nil && !r.awaitPhaseOne(ctx, b, o) {
 		return o.retryable, fmt.Errorf("%s %v: %w", o.verb, n, errRunning)
@@ -76,7 +79,10 @@ func (r *Resource) end(ctx context.Context, order rm.Branch, o outcome) (protoco
 		r.branches.forget(b)
 		return o.done, nil
 	}
-	status, err := r.endAnywhere(ctx, order, o, r.localStateOf(b, mine))
+	k := r.localStateOf(b, mine)
+	// MySQL and MariaDB may forget a prepared branch that wrote nothing.
+	k.expected = k.prepared && !b.tried.Swap(true) && o.commit && r.cfg.Dialect == schema.PostgreSQL
+	status, err := r.endAnywhere(ctx, order, o, k)
 	if err != nil {
 		return status, fmt.Errorf("%s %v: %w", o.verb, n, wrap.Unanswered(err))
 	}
@@ -180,6 +186,8 @@ type localState struct {
 	prepared bool
 	// closing: this process has closed the session that prepared the branch.
 	closing bool
+	// expected: the database must have the branch, unless another process has committed it.
+	expected bool
 }
 
 func (r *Resource) localStateOf(b *branch, mine bool) localState {
@@ -208,8 +216,13 @@ func (r *Resource) endAnywhere(ctx context.Context, order rm.Branch, o outcome, 
 				return err
 			}
 			listed, err := r.finishIfReleased(ctx, s, n, origin.sessionID, o.commit, where)
+			missing := k.expected && errors.Is(err, errNotFound)
+			k.expected = false // an attempt that failed may have taken effect
 			switch {
 			case err == nil || errors.Is(err, errNotFound) && !listed && where == gone && !(k.prepared && r.maybeOtherServer(ctx, s, order)):
+				if missing {
+					phasetwo.MarkMissing(ctx)
+				}
 				status = o.done
 				return nil
 			case !errors.Is(err, errNotFound):

@@ -11,11 +11,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/failover"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -27,6 +29,7 @@ type Resource struct {
 	watch    *poolwatch.Watch
 	// pool holds the sessions of phase two beside those that are held.
 	pool   *sql.DB
+	server failover.Watcher
 	closed atomic.Bool
 	// refusal is the error of every branch behind a sharding proxy.
 	refusal error
@@ -38,6 +41,7 @@ type Resource struct {
 
 var (
 	_ rm.Resource = (*Resource)(nil)
+	_ ext.Sighter = (*Resource)(nil)
 	_ rm.Closable = (*Resource)(nil)
 )
 
@@ -49,6 +53,15 @@ func (r *Resource) BranchType() protocol.BranchType { return protocol.TypeXA }
 
 // Closed reports whether the data source was closed, so that it may be opened again.
 func (r *Resource) Closed() bool { return r.closed.Load() }
+
+// Sighting implements ext.Sighter.
+func (r *Resource) Sighting() ext.Sighting {
+	seen, _ := r.server.Latest()
+	return seen
+}
+
+// AnnounceBy implements ext.Sighter.
+func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.server.AnnounceBy(f) }
 
 // Connector opens connections that take part in global transactions. Close it
 // after the last of them: database/sql does so in DB.Close.
@@ -79,7 +92,9 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	if r.refusal != nil { // it must not get the phase-two requests of other services either
 		return c, nil
 	}
+	r.server.Start(ctx, failover.Config{Pool: r.pool, Dialect: cfg.Dialect, ResourceID: r.ID()})
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
+		r.server.Close()
 		return nil, errors.Join(fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err), r.pool.Close(), wrap.CloseConnector(inner))
 	}
 	if r.db.attached() && cfg.Hold > 0 {
@@ -198,6 +213,7 @@ func (c *Connector) closeSessions() error {
 	for _, s := range c.res.branches.close() {
 		_ = s.close()
 	}
+	c.res.server.Close()
 	return errors.Join(c.res.pool.Close(), wrap.CloseConnector(c.inner))
 }
 

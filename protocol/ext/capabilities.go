@@ -92,16 +92,21 @@ type Hello struct {
 	// On RegisterRM, a text for each resource, in their order and separated by commas. Only resources on the same
 	// database have the same text; it is empty if that is unknown. The node warns of two names for one database.
 	Databases string `head:"qiao-databases"`
+	// On RegisterRM, a list like that of `server@age@reported`: a text that changes when another server takes over the database,
+	// how many milliseconds ago it was read, and 1 if the client has reported the change itself.
+	// A client registers a resource again when either text changes.
+	Servers string `head:"qiao-servers"`
 }
 
 // Head encodes e.
 func (e Hello) Head() Head {
-	return put(e.Capabilities.head(), protocol.HeadToken, e.Token, protocol.HeadDatabases, e.Databases)
+	return put(e.Capabilities.head(), protocol.HeadToken, e.Token, protocol.HeadDatabases, e.Databases, protocol.HeadServers, e.Servers)
 }
 
 // ParseHello decodes h.
 func ParseHello(h Head) Hello {
-	return Hello{parseCapabilities(h, CanInquire.If(has(h, protocol.HeadLevel))), h[protocol.HeadToken], h[protocol.HeadDatabases]}
+	can := parseCapabilities(h, CanInquire.If(has(h, protocol.HeadLevel)))
+	return Hello{can, h[protocol.HeadToken], h[protocol.HeadDatabases], h[protocol.HeadServers]}
 }
 
 // Welcome is on the answer to a Hello that has `qiao`. Only the answer to RegisterTM has the list.

@@ -52,6 +52,7 @@ var examples = []example{
 	golden(ParseHello, Hello{Capabilities: Extended | CanInquire, Token: "secret"}, "qiao=1&qiao-token=secret"),
 	golden(ParseHello, Hello{Capabilities: Extended | Listed}, "qiao=1&qiao-capabilities="),
 	golden(ParseHello, Hello{}, ""),
+	golden(ParseHello, Hello{Servers: "s1@20,"}, "qiao-servers=s1@20,"),
 	golden(ParseWelcome, Welcome{Capabilities: Node}, "qiao=1&qiao-capabilities=reserve,tables,sharing,claim&qiao-reserve=1"),
 	golden(ParseWelcome, Welcome{Capabilities: Node | ReserveFirst}, "qiao=1&qiao-capabilities=reserve,reserve-first,tables,sharing,claim&qiao-reserve=first"),
 	golden(ParseWelcome, Welcome{Capabilities: olderNode | CanReserve}, "qiao=1&qiao-reserve=1"),

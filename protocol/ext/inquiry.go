@@ -16,7 +16,7 @@ const inquiryMarker = "qiao::inquiry"
 // this JSON as its application data. The answer must account for all earlier phase-two requests on the connection.
 // A client that answers without a Report gets no further inquiry.
 type Inquiry struct {
-	// The transaction.
+	// The transaction. Without one, the client should read its text for `qiao-databases` again.
 	XID string `json:"xid"`
 	// The resource that is asked.
 	Resource string              `json:"resource"`

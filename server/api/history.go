@@ -25,11 +25,13 @@ func historyRoute() route {
 			{"application", text, "the application that began it"},
 			{"group", text, "its transaction group"},
 			{"service", text, "an application that began it or registered a branch"},
+			{"resource", text, "the resource of one of its branches; a transaction whose resources are unknown matches, too"},
 			{"status", text, "outcomes by their names, with commas between"},
 			{"failed", yesNo, "true: only those that were not committed"},
 			{"cause", text, "a part of the cause of its rollback, in any letter case"},
 			{"since", text, "it ended at or after this time, in RFC 3339"},
 			{"until", text, "it ended before this time, in RFC 3339"},
+			{"beganBefore", text, "it began before this time, in RFC 3339"},
 			limitParameter, cursorParameter,
 		},
 	}
@@ -44,11 +46,12 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 	f := operator.HistoryFilter{
 		XID: common.x, Key: common.key, Name: common.name, Search: common.search, Application: common.application,
 		Group: common.group, Service: q.text("service"), Cause: q.text("cause"), Failed: q.yes("failed"), Cursor: q.text("cursor"),
+		Resource: q.text("resource"),
 	}
 	for _, status := range common.statuses {
 		f.Statuses = append(f.Statuses, status.String())
 	}
-	for name, at := range map[string]*time.Time{"since": &f.Since, "until": &f.Until} {
+	for name, at := range map[string]*time.Time{"since": &f.Since, "until": &f.Until, "beganBefore": &f.BeganBefore} {
 		if value := q.text(name); value != "" && at.UnmarshalText([]byte(value)) != nil {
 			return nil, bad("give a time such as 2026-01-31T14:00:00Z", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}

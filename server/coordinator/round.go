@@ -24,7 +24,7 @@ type round struct {
 func (c *Coordinator) dispatch(x, key string, s txn.Send) txn.Event {
 	r := &round{
 		c: c, xid: x, key: key, outstanding: len(s.Orders),
-		answers: txn.Answers{Rollback: s.Rollback, Answers: make([]txn.Answer, 0, len(s.Orders))},
+		answers: txn.Answers{Rollback: s.Rollback, First: s.First, Answers: make([]txn.Answer, 0, len(s.Orders))},
 	}
 	if len(s.Orders) > 0 {
 		c.countRound(x, 1)

@@ -322,6 +322,8 @@ func (l *lane) release() {
 				if late {
 					l.c.late.add(l.run.state)
 				}
+			case txn.Lost:
+				l.c.Hazard(e.Hazard(l.xid))
 			case txn.CommittedWithout:
 				l.c.cfg.Logger.Warn("a transaction commits without a failed XA branch; unless the service rolled it back on purpose, its work is lost: "+
 					"look for a failed PREPARE in the database's log, and set xa-failure-rolls-back",

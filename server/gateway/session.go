@@ -231,12 +231,18 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 		s.reply(r, &protocol.RegisterRMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 		return
 	}
-	s.channel.Locate(m.ResourceIDs, hello.Databases)
+	for _, h := range s.channel.Observe(m.ResourceIDs, hello) {
+		if s.server.cfg.Hazards != nil {
+			s.server.cfg.Hazards.Add(m.ApplicationID, h, 1)
+		}
+	}
 	// Phase-two requests go out as the client last introduced itself: whatever it is configured for, that it
 	// understands. (Java's server sends them in the server's own codec, which a client that allows another one alone
 	// drops.)
 	s.conn.SpeakAs(r)
-	s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
+	if len(added) > 0 || hello.Servers+hello.Databases == "" { // otherwise it only has news of a database
+		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
+	}
 	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 	for _, resource := range added {
 		s.server.cfg.Coordinator.ResourceUp(resource)

@@ -43,6 +43,9 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 		s.Branches = slices.Concat(s.Branches, b.Add)
 	}
 	g := &s.Global
+	if before.Global.Status == protocol.StatusBegin { // it ends with its decision
+		g.Labels = g.Labels.WithResources(s.Branches)
+	}
 	return record{
 		began: g.BeganAt, ended: b.At, timeout: int64(g.TimeoutMillis), outcome: b.Finish.Outcome, xid: b.XID,
 		application: clip(g.ApplicationID), group: clip(g.Group), name: clip(g.Name), labels: g.Labels,

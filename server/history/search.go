@@ -120,6 +120,8 @@ func (s *search) matches(r *record) bool {
 	is := func(want, have string) bool { return want == "" || want == have }
 	return r.ended >= s.oldest[r.class()] && at.compare(s.from) < 0 && at.compare(s.floor) > 0 &&
 		is(s.XID, r.xid) && is(s.Name, r.name) && is(s.Application, r.application) && is(s.Group, r.group) &&
+		(s.Resource == "" || r.labels.MayHaveResource(s.Resource)) &&
+		(s.BeganBefore.IsZero() || r.began < s.BeganBefore.UnixMilli()) &&
 		(s.Key == "" || s.Key == r.key()) &&
 		(is(s.Service, r.application) || slices.Contains(slices.Collect(r.services()), s.Service)) &&
 		(len(s.Statuses) == 0 || slices.Contains(s.Statuses, r.outcome.String())) &&

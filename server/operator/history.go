@@ -75,6 +75,10 @@ type HistoryFilter struct {
 	Failed bool
 	// Since and Until select those that ended at or after Since, and before Until.
 	Since, Until time.Time
+	// BeganBefore selects those that began before it.
+	BeganBefore time.Time
+	// Resource selects those that had a branch on it, and those whose resources are unknown.
+	Resource string
 	// Limit bounds a page (default 50, at most MaxPage). Cursor is Next of the page before.
 	Limit  int
 	Cursor string
@@ -84,12 +88,12 @@ type HistoryFilter struct {
 func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, err error) {
 	q := make(values)
 	for name, value := range map[string]string{
-		"xid": f.XID, "key": f.Key, "name": f.Name, "application": f.Application, "group": f.Group,
+		"xid": f.XID, "key": f.Key, "name": f.Name, "application": f.Application, "group": f.Group, "resource": f.Resource,
 		"service": f.Service, "search": f.Search, "cause": f.Cause, "status": strings.Join(f.Statuses, ","),
 	} {
 		q.set(name, value)
 	}
-	for name, at := range map[string]time.Time{"since": f.Since, "until": f.Until} {
+	for name, at := range map[string]time.Time{"since": f.Since, "until": f.Until, "beganBefore": f.BeganBefore} {
 		if !at.IsZero() {
 			q.set(name, at.Format(time.RFC3339Nano))
 		}

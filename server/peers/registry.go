@@ -53,6 +53,8 @@ type Registry struct {
 	resources map[string]map[hostKey]*host
 	// databases are the databases behind some of the resources, as Channel.Locate was told.
 	databases map[string]string
+	// sightings are the servers on which the databases were last seen.
+	sightings map[sightingKey]ext.Sighting
 	// unnamed are the channels of RegisterUnnamed by their applications.
 	unnamed map[string]map[*Channel]struct{}
 	watches map[*Watch]struct{}
@@ -104,6 +106,7 @@ func New(logger *slog.Logger) *Registry {
 		clients:   make(map[string][]*Channel),
 		resources: make(map[string]map[hostKey]*host),
 		databases: make(map[string]string),
+		sightings: make(map[sightingKey]ext.Sighting),
 		unnamed:   make(map[string]map[*Channel]struct{}),
 		watches:   make(map[*Watch]struct{}),
 	}

@@ -12,7 +12,10 @@ import (
 
 // Locate records the databases behind resources (comma-separated) of the channel, as ext.Hello tells them.
 // Clients of Seata do not.
-func (c *Channel) Locate(resourceIDs, databases string) {
+func (c *Channel) Locate(resourceIDs, databases string) { c.locate(resourceIDs, databases) }
+
+// locate returns the resources of which it has learnt something new, and the new pairs of names for one database.
+func (c *Channel) locate(resourceIDs, databases string) (changed []string, doubles [][2]string) {
 	r := c.registry
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -22,12 +25,18 @@ func (c *Channel) Locate(resourceIDs, databases string) {
 			continue
 		}
 		r.databases[resource] = all[i]
+		changed = append(changed, resource)
 		for other, database := range r.databases {
-			if database == all[i] && other != resource && !spelledAlike(other, resource) { // of those warnOfSimilar has spoken
+			if database != all[i] || other == resource {
+				continue
+			}
+			doubles = append(doubles, [2]string{other, resource})
+			if !spelledAlike(other, resource) { // of those warnOfSimilar has spoken
 				r.warnOf(resource, other, "two resource ids are one database", c.hostKey.application)
 			}
 		}
 	}
+	return changed, doubles
 }
 
 // warnOfSimilar speaks up when a new resource id looks like another spelling of

@@ -127,7 +127,7 @@ func become(to protocol.GlobalStatus) action {
 		g := st.global()
 		if g.Status == protocol.StatusBegin {
 			st.emit(Decided{Status: to})
-			g.Labels = withParticipants(st.s)
+			g.Labels = withParticipants(st.s).WithResources(st.s.Branches)
 		}
 		st.storeCause()
 		g.Status = to
@@ -261,7 +261,7 @@ func (st *step) sendPhaseTwo(rollback bool) {
 	if rollback {
 		orders = st.rollbackOrders
 	}
-	st.emit(Send{Rollback: rollback, Orders: orders(st.after())})
+	st.emit(Send{Rollback: rollback, Orders: orders(st.after()), First: st.firstRound()})
 }
 
 // backoff is the wait before the next round when attempts have failed.

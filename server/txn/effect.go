@@ -51,6 +51,8 @@ type Settled struct{ Status protocol.GlobalStatus }
 type Send struct {
 	Rollback bool
 	Orders   []Order
+	// First is not zero if none of the requests was sent before. Pass it on to the Answers.
+	First int64
 }
 
 // Order is one phase-two message.

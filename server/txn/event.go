@@ -80,6 +80,8 @@ type Answers struct {
 	// Rollback reports which phase-two request they answer.
 	Rollback bool
 	Answers  []Answer
+	// First is that of the Send.
+	First int64
 }
 
 // Answer is the end of one phase-two request. Status is BranchUnknown when no answer came, or none that makes sense;

@@ -116,6 +116,7 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	t := Transition{Next: st.after()}
 	if st.changed {
 		t.Batch = st.sealed()
+		st.reportLost()
 	}
 	p.effects = st.effects
 	t.Effects = p.effects[first:len(p.effects):len(p.effects)]

@@ -58,6 +58,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 		err, commitErr = t.commitAfter(ctx, last)
 	}
 	if err == nil && commitErr == nil {
+		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
 	}
 	// No error of COMMIT may look like driver.ErrBadConn, for which database/sql would run the statement again.

@@ -20,6 +20,9 @@ type Session struct {
 	text string
 }
 
+// SessionOn returns a session for short statements on a connection that the caller has taken from a Pool.
+func SessionOn(conn *sql.Conn) *Session { return &Session{conn: conn} }
+
 // inliner is a driver's connection on which arguments cost a round trip, unless they are written into the text. A
 // wrapper hides it, and so keeps the values of rows out of its traces.
 type inliner interface {

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -16,41 +17,56 @@ import (
 // Commit deletes the record of a committed branch. It answers only when the record is gone, so that the coordinator
 // retries after a crash. No caller waits for this answer.
 func (l *Log) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	if err := l.deleter.remove(ctx, Key{XID: b.XID, BranchID: b.ID}); err != nil {
+	key := Key{XID: b.XID, BranchID: b.ID}
+	d := &deletion{key: key, written: l.Forget(key)}
+	if err := l.deleter.remove(ctx, d); err != nil {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, fmt.Errorf("its undo record cannot be deleted: %w", wrap.Unanswered(err))
+	}
+	if d.absent && !d.written.IsZero() {
+		phasetwo.MarkMissing(ctx)
 	}
 	return protocol.BranchPhaseTwoCommitted, nil
 }
 
-func (l *Log) deleteCommitted(ctx context.Context, keys []Key) error {
+func (l *Log) deleteCommitted(ctx context.Context, batch []*deletion) error {
 	return l.pool.Do(ctx, func(s *sidepool.Session) error {
-		return l.pool.RetryBusy(ctx, func() error { return l.deleteRecords(ctx, s, keys) })
+		l.findAbsent(ctx, s, batch)
+		return l.pool.RetryBusy(ctx, func() error {
+			found, err := l.deleteRecords(ctx, s, keysOf(batch))
+			if err == nil && !found {
+				for _, d := range batch {
+					d.absent = true
+				}
+			}
+			return err
+		})
 	})
 }
 
 // deleteRecords takes one statement unless a record is split or missing. Parts are deleted by their keys, because a
-// search by context would lock every row of the global transaction.
-func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) error {
-	if l.table.MaxContent() == 0 {
-		return l.deleteRows(ctx, s, keys)
-	}
+// search by context would lock every row of the global transaction. It reports whether any record existed.
+func (l *Log) deleteRecords(ctx context.Context, s dialect.Session, keys []Key) (found bool, err error) {
 	where, args := l.table.Where(keys)
-	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where+" AND context NOT LIKE '%subId=%'", args...)
-	if err != nil || n == int64(len(keys)) {
-		return err
+	splits := l.table.MaxContent() != 0
+	if splits {
+		where += " AND context NOT LIKE '%subId=%'"
+	}
+	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
+	if err != nil || !splits || n == int64(len(keys)) {
+		return n > 0, err
 	}
 	rows, err := l.lockRows(ctx, s, "xid, context", keys)
 	if err != nil || len(rows) == 0 {
-		return err
+		return n > 0, err
 	}
 	for _, row := range rows {
 		format, err := undo.ParseContext(dialect.Text(row[1]))
 		if err != nil {
-			return err
+			return true, err
 		}
 		keys = append(keys, partKeys(dialect.Text(row[0]), format)...)
 	}
-	return l.deleteRows(ctx, s, keys)
+	return true, l.deleteRows(ctx, s, keys)
 }
 
 func (l *Log) deleteRows(ctx context.Context, s dialect.Session, keys []Key) error {

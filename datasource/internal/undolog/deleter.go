@@ -22,14 +22,26 @@ const (
 
 // deletion is one undo record that somebody waits to see deleted.
 type deletion struct {
-	key  Key
-	done chan error // capacity 1
+	key Key
+	// written is the result of Log.Forget.
+	written time.Time
+	// absent is set, before done, if the record is known not to have existed.
+	absent bool
+	done   chan error // capacity 1
+}
+
+func keysOf(batch []*deletion) []Key {
+	keys := make([]Key, len(batch))
+	for i, w := range batch {
+		keys[i] = w.key
+	}
+	return keys
 }
 
 // deleter deletes the undo records of committed branches in batches.
 type deleter struct {
-	delete func(context.Context, []Key) error
-	queue  chan deletion
+	delete func(context.Context, []*deletion) error
+	queue  chan *deletion
 	closed chan struct{}
 	cancel context.CancelFunc
 	once   sync.Once
@@ -38,9 +50,9 @@ type deleter struct {
 	lingerFrom time.Time
 }
 
-func newDeleter(del func(context.Context, []Key) error) *deleter {
+func newDeleter(del func(context.Context, []*deletion) error) *deleter {
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &deleter{delete: del, queue: make(chan deletion, maxBatch), closed: make(chan struct{}), cancel: cancel}
+	d := &deleter{delete: del, queue: make(chan *deletion, maxBatch), closed: make(chan struct{}), cancel: cancel}
 	d.lingerFrom = time.Now().Add(lingerBackoff)
 	d.done.Go(func() { d.run(ctx) })
 	return d
@@ -48,8 +60,8 @@ func newDeleter(del func(context.Context, []Key) error) *deleter {
 
 // remove returns when the record is deleted, for good. On an error it may still
 // be there; the same record may be removed again.
-func (d *deleter) remove(ctx context.Context, key Key) error {
-	w := deletion{key, make(chan error, 1)}
+func (d *deleter) remove(ctx context.Context, w *deletion) error {
+	w.done = make(chan error, 1)
 	select {
 	case d.queue <- w:
 	case <-d.closed:
@@ -81,12 +93,8 @@ func (d *deleter) run(ctx context.Context) {
 		if batch == nil {
 			return
 		}
-		keys := make([]Key, len(batch))
-		for i, w := range batch {
-			keys[i] = w.key
-		}
 		ctx, cancel := context.WithTimeout(ctx, deleteTimeout)
-		err := d.delete(ctx, keys)
+		err := d.delete(ctx, batch)
 		cancel()
 		for _, w := range batch {
 			w.done <- err
@@ -96,7 +104,7 @@ func (d *deleter) run(ctx context.Context) {
 
 // gather waits for one record, and briefly for more. That also keeps the statement out of the way of the next writer
 // of a hot row, who starts at the same moment. It returns nil after close.
-func (d *deleter) gather() (batch []deletion) {
+func (d *deleter) gather() (batch []*deletion) {
 	var linger <-chan time.Time
 	var first, last time.Time
 	for want := 1; len(batch) < want || len(batch) < maxBatch && len(d.queue) > 0; {

@@ -18,7 +18,7 @@ type gate struct {
 	batches []int
 }
 
-func (g *gate) delete(_ context.Context, keys []Key) error {
+func (g *gate) delete(_ context.Context, keys []*deletion) error {
 	g.batches = append(g.batches, len(keys))
 	return <-g.let
 }
@@ -32,7 +32,7 @@ func TestDeleterWorksInBatches(t *testing.T) {
 		var callers sync.WaitGroup
 		errs := make([]error, 2500)
 		for i := range errs {
-			callers.Go(func() { errs[i] = d.remove(t.Context(), Key{XID: "x", BranchID: int64(i)}) })
+			callers.Go(func() { errs[i] = d.remove(t.Context(), &deletion{key: Key{XID: "x", BranchID: int64(i)}}) })
 			if i == 0 {
 				synctest.Wait() // its statement runs
 			}
@@ -69,9 +69,9 @@ func TestDeleterNeverAnswersEarly(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var impatient, faithful error
 		var callers sync.WaitGroup
-		callers.Go(func() { impatient = d.remove(ctx, Key{XID: "x", BranchID: 1}) })
+		callers.Go(func() { impatient = d.remove(ctx, &deletion{key: Key{XID: "x", BranchID: 1}}) })
 		synctest.Wait()
-		callers.Go(func() { faithful = d.remove(t.Context(), Key{XID: "x", BranchID: 2}) })
+		callers.Go(func() { faithful = d.remove(t.Context(), &deletion{key: Key{XID: "x", BranchID: 2}}) })
 		synctest.Wait()
 		cancel()
 		synctest.Wait()
@@ -90,7 +90,7 @@ func TestDeleterLingersOnlyUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const records, latency = 600, 1500 * time.Microsecond
 		statements := 0
-		d := newDeleter(func(context.Context, []Key) error {
+		d := newDeleter(func(context.Context, []*deletion) error {
 			statements++
 			<-time.After(latency)
 			return nil
@@ -104,7 +104,7 @@ func TestDeleterLingersOnlyUnderLoad(t *testing.T) {
 			var callers sync.WaitGroup
 			statements = 0
 			for range records {
-				callers.Go(func() { assert.NoError(t, d.remove(t.Context(), Key{})) })
+				callers.Go(func() { assert.NoError(t, d.remove(t.Context(), &deletion{key: Key{}})) })
 				<-time.After(load.every)
 			}
 			callers.Wait()
@@ -113,7 +113,7 @@ func TestDeleterLingersOnlyUnderLoad(t *testing.T) {
 
 		start := time.Now()
 		for range records {
-			require.NoError(t, d.remove(t.Context(), Key{}))
+			require.NoError(t, d.remove(t.Context(), &deletion{key: Key{}}))
 		}
 		assert.LessOrEqual(t, time.Since(start), records*latency*21/20+maxLinger)
 	})

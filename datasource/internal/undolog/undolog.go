@@ -53,6 +53,7 @@ type Log struct {
 	options     Options
 	codec       undo.Codec
 	deleter     *deleter
+	expected    expected
 
 	compressor  byte
 	compressors compress.Pool

@@ -35,6 +35,10 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 	d.checkAT(ctx, db)
 	d.checkLocks(ctx, db)
 	d.checkPrepared(ctx, db)
+	if dialect, known := dialects[d.Driver]; known {
+		found, err := dbcheck.Durability(ctx, db, dialect)
+		d.notes("durability", found, err, "it syncs its commits, and no asynchronous replica is connected")
+	}
 }
 
 // checkAT opens the database as a service does.

@@ -1,0 +1,49 @@
+package at
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/qiao-tx/qiao/datasource/internal/failover"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+var (
+	_ ext.Sighter   = (*Resource)(nil)
+	_ ext.Responder = (*Resource)(nil)
+)
+
+func (r *Resource) watchServer(ctx context.Context) {
+	d := r.source.Dialect
+	r.server.Start(ctx, failover.Config{
+		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server,
+		ReadDatabaseID: func(ctx context.Context, conn *sql.Conn) string {
+			return d.Fingerprint(ctx, sidepool.SessionOn(conn)).Server
+		},
+	})
+}
+
+// DatabaseID implements rm.DatabaseTeller: it is made of what the server says of itself and of undo_log, so that services
+// that write the server's address differently have the same.
+func (r *Resource) DatabaseID() string {
+	_, id := r.server.Latest()
+	return id
+}
+
+// Sighting implements ext.Sighter.
+func (r *Resource) Sighting() ext.Sighting {
+	seen, _ := r.server.Latest()
+	return seen
+}
+
+// AnnounceBy implements ext.Sighter.
+func (r *Resource) AnnounceBy(f func(...ext.Hazard)) { r.server.AnnounceBy(f) }
+
+// Inquire implements ext.Responder. An inquiry without an XID asks for a fresh DatabaseID.
+func (r *Resource) Inquire(_ context.Context, xid string) (ext.Report, error) {
+	if xid == "" {
+		r.server.Refresh()
+	}
+	return ext.Report{}, nil
+}

@@ -1,0 +1,52 @@
+package txn
+
+import (
+	"fmt"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// Lost tells observers that a database has lost a branch of a committed transaction.
+type Lost struct {
+	BranchID                int64
+	ResourceID, BusinessKey string
+}
+
+func (Lost) effect() {}
+
+// Hazard is the report of the loss.
+func (l Lost) Hazard(xid string) ext.Hazard {
+	return ext.Hazard{Kind: ext.HazardLostBranch, XID: xid, Cause: fmt.Sprintf(
+		"the transaction (business key %q) has committed, but %s has lost its branch %d since it acknowledged phase one",
+		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)}
+}
+
+// firstRound returns Send.First for the requests of this step.
+func (st *step) firstRound() int64 {
+	if st.event.kind() == onCommit || st.soleAnswers() != nil {
+		return st.after().Global.DueAt
+	}
+	return 0
+}
+
+// soleAnswers returns the event's answers if their requests were sent only once. A repetition, by any node, would have
+// stored another due time first.
+func (st *step) soleAnswers() []Answer {
+	if e, ok := st.event.(*Answers); ok && !e.Rollback && e.First != 0 && e.First == st.s.Global.DueAt {
+		return e.Answers
+	}
+	return nil
+}
+
+// reportLost reports the branches that were missing although nobody can have finished them.
+func (st *step) reportLost() {
+	for _, a := range st.soleAnswers() {
+		if a.Status != protocol.BranchPhaseTwoCommitted || a.Reason != ext.Missing {
+			continue
+		}
+		if b := st.s.Branch(a.BranchID); b != nil {
+			st.emit(Lost{BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.s.Global.BusinessKey()})
+		}
+	}
+}
