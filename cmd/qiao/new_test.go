@@ -32,17 +32,35 @@ func newService(args ...string) (string, error) {
 const source = "../.."
 
 // whatGoesWrong is a test in a starter's package: what cannot be opened or served
-// is an error of the starter's own, and no panic.
+// is an error of the starter's own, and no panic. The starter's own test finds a dropped context.
 const whatGoesWrong = `package main
 
 import (
+	"context"
 	"net"
+	"os"
+	"os/exec"
 	"strings"
 	"testing"
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
+
+func mayDrop(ctx context.Context) context.Context {
+	if os.Getenv("DROP_CONTEXT") != "" {
+		return context.Background()
+	}
+	return ctx
+}
+
+func TestADroppedContextIsFound(t *testing.T) {
+	t.Setenv("DROP_CONTEXT", "1")
+	out, err := exec.Command(os.Args[0], "-test.run=TestTransfer/atomic").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "txtest: the flow fails") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
 
 func TestWhatGoesWrong(t *testing.T) {
 	cfg := Config{Name: "one", Coordinator: servertest.Start(t), DB: t.TempDir() + "/one.db"}
@@ -71,6 +89,14 @@ func TestWhatGoesWrong(t *testing.T) {
 }
 `
 
+// allowDrop lets the environment drop the context of a call, so that a starter is linked only once.
+func allowDrop(t *testing.T, file string) {
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	text = bytes.Replace(text, []byte("s.peer.add(ctx,"), []byte("s.peer.add(mayDrop(ctx),"), 1)
+	require.NoError(t, os.WriteFile(file, text, 0o600))
+}
+
 // A starter of each framework and of each mode compiles, has nothing that go vet finds, and its own test
 // runs a transaction that commits and others that roll back. A framework has one file of its own and a mode
 // another: cmd/qiao/internal/starter checks that they fit in every combination.
@@ -97,6 +123,7 @@ func TestEveryStarterWorks(t *testing.T) {
 		assert.Equal(t, []any{dir, rpc, mode, true}, []any{answer.Dir, answer.RPC, answer.Mode, answer.Tidy})
 		assert.Contains(t, answer.Files, "service_test.go")
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "wrong_test.go"), []byte(whatGoesWrong), 0o600))
+		allowDrop(t, filepath.Join(dir, "service.go"))
 		work, test = append(work, "./"+rpc), append(test, "./"+rpc+"/...")
 	}
 	for _, args := range [][]string{work, test} {
@@ -106,6 +133,7 @@ func TestEveryStarterWorks(t *testing.T) {
 		require.NoError(t, err, "%s", text)
 		if args[0] == "test" {
 			assert.Equal(t, len(starter.RPCs()), strings.Count(string(text), "--- PASS: TestTransfer/not_enough_here"))
+			assert.Equal(t, len(starter.RPCs()), strings.Count(string(text), "--- PASS: TestTransfer/atomic"))
 		}
 	}
 }
