@@ -369,6 +369,14 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: QiaoHazard
+      annotations:
+        remedy: qiao doctor
+        summary: 'transactions may not be atomic: {{ $labels.kind }}'
+      expr: sum by (namespace, job, kind) (increase(qiao_hazards_total[1h]) > 0 or qiao_hazards_total
+        > 0 and ignoring (kind) time() - process_start_time_seconds < 3600)
+      labels:
+        severity: warning
     - alert: QiaoNoLeader
       annotations:
         remedy: start nodes until more than half of them are connected
