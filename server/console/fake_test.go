@@ -207,7 +207,11 @@ func (f *fake) overview() operator.Overview {
 		Version: "1.4.0", Node: "192.168.10.5:8091", Store: "raft in /var/lib/qiao", Started: f.started, Now: time.Now(), Ready: "ok",
 		Open: int64(len(f.open)) + int64(wave), Branches: 9, Locks: 7, Begun: 90_000 + f.asked*140 + wave*20, Committed: 88_000 + f.asked*130 + wave*20,
 		RolledBack: 1200 + f.asked*8, TimedOut: 31, Conflicts: 400 + f.asked*3, ForOperator: 1, Retrying: 1, Blocking: 1,
-		Warnings:   []operator.Warning{{Node: "192.168.10.6:8091", Found: "600 MiB are free at /var/lib/qiao: " + wild, Remedy: "make room"}},
+		Warnings: []operator.Warning{{Node: "192.168.10.6:8091", Found: "600 MiB are free at /var/lib/qiao: " + wild, Remedy: "make room"}},
+		Hazards: []operator.Hazards{{
+			Kind: "late-write", Count: 2, Active: true, Remedy: "use tm.Go",
+			Examples: []operator.Hazard{{At: time.Now(), Application: wild, XID: wild, Cause: wild}, {At: time.Now(), Cause: "no XID"}},
+		}},
 		BeginTimes: []operator.Times{{Micros: 800, Count: 40_000 + f.asked*100}, {Micros: 1600, Count: f.asked * 39}, {Count: f.asked}},
 		Nodes: []operator.Node{
 			{Address: "192.168.10.5:8091", Role: "leader", Self: true},

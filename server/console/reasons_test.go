@@ -9,6 +9,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // A reason that is reworded in the source would silently lose its translation.
@@ -35,5 +37,13 @@ func TestTranslatedReasonsAreInTheSource(t *testing.T) {
 			found := strings.Contains(source.String(), part)
 			assert.True(t, found, "no Go file has %q: update web/words/reasons.js", part)
 		}
+	}
+}
+
+func TestEachHazardHasATranslatedRemedy(t *testing.T) {
+	table, err := os.ReadFile("web/words/hazards.js")
+	require.NoError(t, err)
+	for _, kind := range ext.HazardKinds() {
+		assert.Contains(t, string(table), `"`+string(kind)+`":`)
 	}
 }

@@ -111,7 +111,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 			c.reserve(from, m, head, reply)
 		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
-		case ext.OpCheckRows:
+		default:
 			c.query(func(context.Context) { c.lockQuery(from.Qiao, m, ext.ParseCheckRows(head), reply) })
 		}
 	default:

@@ -12,9 +12,12 @@ package servertest
 import (
 	"context"
 	"io"
+	"net/http"
 	"testing"
+	"time"
 
 	"github.com/qiao-tx/qiao/server/internal/inprocess"
+	"github.com/qiao-tx/qiao/server/operator"
 )
 
 // Start runs a coordinator on a free port of the loopback until the test ends, and
@@ -33,6 +36,18 @@ func Start(t testing.TB) (address string) {
 		}
 	})
 	return s.Address
+}
+
+// Hazards returns the signs that transactions of the coordinator at address may not be atomic, as qiao doctor shows
+// them. Clients send theirs in the background, and when they close: close them before you assert that there are none.
+func Hazards(t testing.TB, address string) []operator.Hazards {
+	t.Helper()
+	c := operator.Client{Server: address, HTTP: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}}
+	o, err := c.Overview(context.Background()) // that of t has ended in a cleanup
+	if err != nil {
+		t.Errorf("read the coordinator's hazards: %v", err)
+	}
+	return o.Hazards
 }
 
 // Server is a running coordinator.

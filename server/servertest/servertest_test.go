@@ -9,7 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm/tcc"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -50,4 +52,16 @@ func TestACoordinatorForATest(t *testing.T) {
 			assert.Equal(t, want, <-calls)
 		}
 	}
+}
+
+func TestATestReadsTheHazards(t *testing.T) {
+	address := servertest.Start(t)
+	require.Empty(t, servertest.Hazards(t, address))
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "shop"})
+	require.NoError(t, err)
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardLostXID, XID: address + ":1", Cause: "why"})
+	require.NoError(t, c.Close(t.Context()))
+	found := servertest.Hazards(t, address)
+	require.Len(t, found, 1)
+	require.Equal(t, "shop", found[0].Examples[0].Application)
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/server/console"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/gateway"
+	"github.com/qiao-tx/qiao/server/hazards"
 	"github.com/qiao-tx/qiao/server/peers"
 	"github.com/qiao-tx/qiao/storage/memory"
 )
@@ -69,9 +70,10 @@ func Listen(ctx context.Context, log io.Writer, hooks Hooks) (*Server, error) {
 func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hooks) (*Server, error) {
 	logger := slog.New(slog.NewTextHandler(log, nil))
 	registry := peers.New(logger)
+	reported := hazards.New(logger, time.Now)
 	s := &Server{Address: listener.Addr().String(), store: memory.New(), served: make(chan error, 1)}
 	s.stopOnce = sync.OnceValue(s.stop)
-	cfg := coordinator.Config{Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger}
+	cfg := coordinator.Config{Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: reported}
 	if hooks.Configure != nil {
 		hooks.Configure(&cfg)
 	}
@@ -84,7 +86,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 		return nil, errors.Join(err, s.store.Close())
 	}
 	s.api = api.New(api.Config{
-		Address: s.Address, Store: s.store, Coordinator: s.coordinator, Peers: registry,
+		Address: s.Address, Store: s.store, Coordinator: s.coordinator, Peers: registry, Hazards: reported,
 		Ready: func() error { return nil }, Build: build.Info{Version: "test"}, Place: "memory", Logger: logger,
 	})
 	var front gateway.Coordinator = s.coordinator
@@ -95,7 +97,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 		API:         s.api,
 		Console:     console.Handler(),
 		Coordinator: front, Peers: registry, StoreStats: s.store.Stats, Health: func() error { return nil },
-		Logger: logger, Build: build.Info{Version: "test"},
+		Logger: logger, Build: build.Info{Version: "test"}, Hazards: reported,
 		MaxConnections: maxConnections, MaxRequests: maxRequests, FirstBytesTimeout: firstBytesTimeout,
 	})
 	go func() { s.served <- s.gateway.Serve(listener) }()

@@ -1,0 +1,89 @@
+package client_test
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/rpc"
+)
+
+// reportingTC takes reports, but hangs up on the first few.
+func reportingTC(t *testing.T, hangUps int64) (tc *fakeTC, counted *atomic.Int64) {
+	tc, counted = startTC(t), new(atomic.Int64)
+	var asked atomic.Int64
+	tc.on(func(r rpc.Request) (answer, bool) {
+		if ext.OpOf(r.Head) == ext.OpReportHazard {
+			if asked.Add(1) <= hangUps {
+				return answer{hangUp: true}, true
+			}
+			counted.Add(int64(ext.ParseReportHazard(r.Head).Count))
+		}
+		_, is := r.Message.(*protocol.RegisterTM)
+		return answer{message: &protocol.RegisterTMResult{Identified: true}, head: ext.Welcome{Capabilities: ext.Node | ext.CanReport}.Head()}, is
+	})
+	return tc, counted
+}
+
+// warningCounter counts the lines of its logger.
+type warningCounter struct{ atomic.Int64 }
+
+func (w *warningCounter) Write(line []byte) (int, error) {
+	w.Add(1)
+	return len(line), nil
+}
+
+func (w *warningCounter) config() client.Config {
+	return client.Config{Logger: slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: slog.LevelWarn}))}
+}
+
+func lateWriteAt(tc *fakeTC) ext.Hazard {
+	return ext.Hazard{Kind: ext.HazardLateWrite, XID: tc.address + ":1"}
+}
+
+func TestHazardsAreCountedOnceByTheirCoordinator(t *testing.T) {
+	tc, counted := reportingTC(t, 0)
+	other, strays := reportingTC(t, 0)
+	var lines warningCounter
+	cfg := lines.config()
+	clients := []*client.Client{open(t, cfg, tc), open(t, cfg, tc), open(t, client.Config{}, other)}
+	for range 1000 {
+		hazard.Report(t.Context(), lateWriteAt(tc))
+	}
+	hazard.Log(t.Context(), lateWriteAt(tc))
+	for _, c := range clients {
+		require.NoError(t, c.Close(t.Context()))
+	}
+	require.EqualValues(t, 1000, counted.Load())
+	require.Less(t, len(requests[*protocol.GlobalLockQuery](tc)), 100)
+	require.Zero(t, strays.Load())
+	require.EqualValues(t, hazard.Examples, lines.Load())
+}
+
+func TestHazardsOutliveAConnection(t *testing.T) {
+	tc, counted := reportingTC(t, 1)
+	open(t, client.Config{}, tc)
+	hazard.Report(t.Context(), lateWriteAt(tc))
+	require.Eventually(t, func() bool { return counted.Load() == 1 }, patience, 10*time.Millisecond)
+}
+
+func TestHazardsAreNotSentToOlderNodes(t *testing.T) {
+	for _, java := range []bool{false, true} {
+		tc := reserveTC(t)
+		tc.java = java
+		tc.start()
+		var lines warningCounter
+		c := open(t, lines.config(), tc)
+		hazard.Report(t.Context(), lateWriteAt(tc))
+		require.NoError(t, c.Close(t.Context()))
+		require.Empty(t, requests[*protocol.GlobalLockQuery](tc))
+		require.EqualValues(t, 1, lines.Load())
+	}
+}
