@@ -52,6 +52,11 @@ type Config struct {
 	// write an audit trail: "trigger", "table.trigger" or "table.*", separated by commas. A rollback fires them too.
 	TrustedTriggers string
 
+	// CompareChangedOnly lets the rollback of an UPDATE compare only the columns that it assigned or changed. Changes of
+	// other columns by writers outside of global transactions then stay, and do not stop the rollback. Leave it off if
+	// such writers compute their values from columns that a rollback may restore.
+	CompareChangedOnly bool
+
 	// BareDeadlockErrors returns the database's deadlock errors as the driver gave them, for type assertions. They
 	// then do not match rm.ErrLockConflict.
 	BareDeadlockErrors bool

@@ -66,6 +66,13 @@ func (w *writer) entry(e Entry) {
 	if e.Shape.Columns != nil {
 		w.raw(`,"shape":`).shape(e.Shape)
 	}
+	if e.Set != nil {
+		w.raw(`,"set":[`)
+		for i, name := range e.Set {
+			w.comma(i).text(name)
+		}
+		w.raw("]")
+	}
 	if len(e.Settings) > 0 {
 		w.raw(`,"settings":`).value(e.Settings)
 	}

@@ -17,6 +17,9 @@ type Entry struct {
 	Table string
 	// Before has no rows for an insert, After none for a delete.
 	Before, After image.Image
+	// Set lists the columns that an UPDATE assigned, whether or not they changed. It is empty for the action of a foreign
+	// key. Nil stands for all columns, as in the records of Java and of older versions.
+	Set []string
 	// Settings are those of the session that the table's policies and triggers read.
 	Settings map[string]string
 	// Session has PostgreSQL's role, search_path and client_encoding, where a rollback might have others. They are not

@@ -76,6 +76,8 @@ func (r reader) entry(e *Entry) error {
 			return e.Extension.check()
 		case "shape":
 			return r.any(&e.Shape)
+		case "set":
+			return r.any(&e.Set)
 		case "settings":
 			return r.any(&e.Settings)
 		case "session":

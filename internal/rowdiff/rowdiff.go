@@ -23,6 +23,8 @@ type Differences struct {
 	Rows    []ChangedRow `json:"rows"`
 	// More means that further rows differ. The next attempt reports them once these are repaired.
 	More bool `json:"more,omitempty"`
+	// Undone means that the rollback has stopped at rows that are as they were before their statement.
+	Undone bool `json:"undone,omitempty"`
 }
 
 // ChangedRow is a row that is not as the branch left it.

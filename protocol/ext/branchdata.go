@@ -11,10 +11,39 @@ func Guarded(applicationData string) bool {
 // WithoutOrigin returns the application data with which any service takes a missing undo record for undone. A resource
 // of the application's own keeps its data.
 func WithoutOrigin(applicationData string) string {
-	if strings.HasPrefix(applicationData, `{"qiao-origin":`) {
-		return ""
+	switch {
+	case !strings.HasPrefix(applicationData, originPrefix):
+		return applicationData
+	case BranchResolved.In(applicationData):
+		return "{" + string(BranchResolved) + "}"
 	}
-	return applicationData
+	return ""
+}
+
+const originPrefix = `{"qiao-origin":`
+
+// BranchFlag is a member of the application data of an AT branch. The flags decide what a rollback does about rows that
+// it finds already undone.
+type BranchFlag string
+
+// The service sets BranchChecked at the registration. The coordinator adds the others to a request to roll back.
+const (
+	BranchChecked  BranchFlag = `"qiao-checked":true`  // Such rows stop the rollback.
+	BranchRetried  BranchFlag = `"qiao-retried":true`  // It has stopped for an operator before, so they are not reported.
+	BranchResolved BranchFlag = `"qiao-resolved":true` // An operator vouches for them.
+)
+
+// AddTo sets the flag, unless the data is Java's or the application's own.
+func (f BranchFlag) AddTo(applicationData string) string {
+	if !strings.HasPrefix(applicationData, originPrefix) {
+		return applicationData
+	}
+	return applicationData[:len(applicationData)-1] + "," + string(f) + "}"
+}
+
+// In reports whether the flag is set.
+func (f BranchFlag) In(applicationData string) bool {
+	return strings.Contains(applicationData, string(f))
 }
 
 // LocksOnlyData is the application data of an AT branch that only holds row locks, and never has an undo record. It is

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -120,6 +121,9 @@ func (a *adviser) manualInDatabase(b *storage.Branch) {
 	const verifies = "XA RECOVER or pg_prepared_xacts lists it. The service checks that it is gone."
 	switch {
 	case !a.connected(b):
+	case b.Type == protocol.TypeAT && a.hasProblem(b, foundUndone):
+		a.resolve(b.ID, nil, "This accepts the rows that are already as they were before, and rolls back the rest of the branch. "+
+			"If another writer's change has made them so by chance, that change is lost.")
 	case b.Type == protocol.TypeAT:
 		a.resolve(b.ID, &operator.Work{Statement: deleteUndo(a.s.XID, b)},
 			"This keeps all rows of the branch as they are now, which may be half of a transaction. "+
@@ -129,6 +133,11 @@ func (a *adviser) manualInDatabase(b *storage.Branch) {
 	default:
 		a.resolve(b.ID, nil, "Roll back the prepared branch in its database, then resolve it. "+verifies)
 	}
+}
+
+func foundUndone(p txn.Problem) bool {
+	d := rowdiff.Decode(p.Rows)
+	return d != nil && d.Undone
 }
 
 func (a *adviser) resolve(branch int64, work *operator.Work, consequence string) {

@@ -105,7 +105,7 @@ func TestAnOperatorResolvesABranchWhoseDatabaseIsGone(t *testing.T) {
 		b.ask(java, &protocol.BranchRegister{XID: x, Type: protocol.TypeAT, ResourceID: "db", LockKey: "t:7", ApplicationData: `{"qiao-origin":{}}`})
 		resolve := operator.Action{Kind: operator.Resolve, Branch: b.load(x).Branches[0].ID}
 		b.rms.answerWith(func(o *ordered) {
-			if o.message.(*protocol.BranchRollback).ApplicationData == "" {
+			if o.message.(*protocol.BranchRollback).ApplicationData == `{"qiao-resolved":true}` {
 				o.done()
 			} else {
 				o.answer(o.result(protocol.BranchPhaseTwoRollbackFailedRetryable), nil)

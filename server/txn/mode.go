@@ -1,9 +1,11 @@
 package txn
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -142,10 +144,15 @@ func (m *Machine) mayJoin(orders []Order, b *storage.Branch) bool {
 }
 
 func order(s *storage.State, b *storage.Branch) Order {
+	data := b.ApplicationData
+	if b.Type == protocol.TypeAT && !Commits(s) &&
+		slices.ContainsFunc(Problems(s), func(p Problem) bool { return p.Branch == b.ID && p.Final() }) {
+		data = ext.BranchRetried.AddTo(data)
+	}
 	return Order{
 		BranchCommit: protocol.BranchCommit{BranchOrder: protocol.BranchOrder{
 			XID: s.XID, BranchID: b.ID, Type: b.Type,
-			ResourceID: b.ResourceID, ApplicationData: b.ApplicationData,
+			ResourceID: b.ResourceID, ApplicationData: data,
 		}},
 		ClientID: b.ClientID,
 		Reach:    reachOf(s, b),

@@ -156,13 +156,18 @@ var (
 	// A service declines an AT branch whose origin may be another database. If that one is gone, none ever accepts it.
 	orderResolved = action{effect: true, name: "request as decided; a stopped AT branch goes without its origin", run: func(st *step) {
 		b := st.resolved()
-		if b.Type != protocol.TypeAT || !IsStopped(st.s) {
+		if b.Type != protocol.TypeAT {
 			st.sendPhaseTwo(!Commits(st.s))
 			return
 		}
-		o := order(st.after(), b)
-		o.ApplicationData = ext.WithoutOrigin(o.ApplicationData)
-		st.emit(Send{Rollback: true, Orders: []Order{o}})
+		orders := st.rollbackOrders(st.after())
+		o := &orders[slices.IndexFunc(orders, func(o Order) bool { return o.BranchID == b.ID })]
+		o.ApplicationData = ext.BranchResolved.AddTo(o.ApplicationData)
+		if IsStopped(st.s) {
+			o.ApplicationData = ext.WithoutOrigin(o.ApplicationData)
+			orders = []Order{*o}
+		}
+		st.emit(Send{Rollback: true, Orders: orders})
 	}}
 	orderWithout = action{effect: true, name: "continue the saga, without the step", run: func(st *step) {
 		e := st.event.(Operate)

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rollback"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -34,6 +35,8 @@ type journal struct {
 	counterRows map[string]counterUse
 	// unimaged means that locks has changed rows without an entry.
 	unimaged bool
+	// targets are those of the current statement.
+	targets []plan.Target
 	// recent are the entries of the current statement.
 	recent []rollback.Change
 	// size is a lower bound of the undo record's length.
@@ -78,6 +81,9 @@ func (j *journal) record(table *schema.Table, before, after image.Image) error {
 	if err != nil {
 		return err
 	}
+	if kind == sqlparse.Update {
+		e.Set = j.assigned(table)
+	}
 	e.Settings = j.settings[table.OID]
 	if d, ok := j.source.Dialect.(dialect.SessionSwitcher); ok {
 		e.Session = d.Recorded(j.path, table)
@@ -86,6 +92,24 @@ func (j *journal) record(table *schema.Table, before, after image.Image) error {
 	j.entries, j.recent = append(j.entries, e), append(j.recent, rollback.Change{Entry: e, Table: table})
 	j.size += undo.LeastSize(e.Before) + undo.LeastSize(e.After)
 	return cmp.Or(j.checkSize(table, image.Image{}), j.source.UndoLog.CheckRestorable(table, e.Before))
+}
+
+// assigned returns undo.Entry.Set for a table that the current statement has updated.
+func (j *journal) assigned(table *schema.Table) []string {
+	set := []string{}
+	for _, t := range j.targets {
+		if t.Table.Name != table.Name {
+			continue
+		}
+		if t.Statement.Conflict == sqlparse.Replace {
+			return nil
+		}
+		for _, name := range t.Statement.Set {
+			c, _ := table.Column(name)
+			set = append(set, cmp.Or(c.Name, name))
+		}
+	}
+	return set
 }
 
 // checkSize refuses further rows that COMMIT would refuse. It works with lower bounds, so some near a limit pass.

@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -57,10 +58,14 @@ func (l *locker) holder() string {
 
 // register makes the transaction a branch.
 func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err error) {
+	data := l.source.BranchData
+	if l.tx.scope.Caller.Checked() {
+		data = ext.BranchChecked.AddTo(data)
+	}
 	err = l.holding(ctx, l.tx.scope.XID, keys, func(wait time.Duration) (err error) {
 		id, err = l.source.Coordinator.RegisterBranch(ctx, rm.Registration{
 			XID: l.tx.scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared,
-			ApplicationData: l.source.BranchData, RequestKey: l.holder(), HoldsLocks: !l.tx.implicit, Wait: wait,
+			ApplicationData: data, RequestKey: l.holder(), HoldsLocks: !l.tx.implicit, Wait: wait,
 		})
 		return err
 	})

@@ -152,7 +152,7 @@ func direct(ctx context.Context, s *step) (Result, error) {
 // prepareUndo sees to it that phase two will find the undo record and the rows.
 func (s *step) prepareUndo(ctx context.Context) error {
 	err := s.journal.source.UndoLog.CheckPrivileges(ctx, catalog{s.tx.conn})
-	s.journal.path, s.journal.settings = s.tx.conn.state.path, nil
+	s.journal.path, s.journal.settings, s.journal.targets = s.tx.conn.state.path, nil, s.Targets
 	for _, t := range s.Targets {
 		if err == nil {
 			err = s.readSettings(ctx, t.Table)

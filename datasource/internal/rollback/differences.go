@@ -35,7 +35,7 @@ type rowVersions struct {
 
 // withDifferences adds the changed rows of the steps that are not undone yet to the error of the last of them.
 func (tx *transaction) withDifferences(ctx context.Context, steps []*step, dirty error) error {
-	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String()}
+	report := rowdiff.Differences{ID: rand.Text(), Dialect: tx.Dialect.ID().String(), Undone: errors.Is(dirty, errUndone)}
 	left := reportBudget
 	for _, v := range tx.versions(ctx, steps) {
 		row, differs := tx.describe(v, reportBudget)

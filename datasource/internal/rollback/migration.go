@@ -1,6 +1,7 @@
 package rollback
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,6 +84,9 @@ func (tx *transaction) newStep(ctx context.Context, e, utc undo.Entry) (*step, e
 	}
 	for _, img := range []*image.Image{&s.Before, &s.After, &utc.Before, &utc.After} {
 		*img = renamed(*img, names)
+	}
+	for i, name := range s.Set {
+		s.Set[i] = cmp.Or(names[name], name)
 	}
 	// The recorded key is the one that is locked, and the only one that every image has.
 	key := keyOf(s.Entry)

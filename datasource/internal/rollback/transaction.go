@@ -35,7 +35,8 @@ type transaction struct {
 	// trial means that phase one only tries the undo.
 	trial bool
 	// probed counts the updates of triggerReplaces.
-	probed int
+	probed  int
+	outside *outsideWriters
 
 	tables map[[3]string]checkedTable // by schema, name and path
 	session
@@ -53,6 +54,8 @@ type step struct {
 	table *schema.Table
 	// current are its rows as they were when they were last read, or nil.
 	current *image.Image
+	// initial are its rows before the rollback wrote anything. It is nil in a trial.
+	initial *image.Image
 }
 
 // rowsOf returns the image that has all rows and columns of an entry.
@@ -88,6 +91,7 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 			if _, err := tx.lock(ctx, s); err != nil {
 				return err
 			}
+			s.initial = s.current
 		}
 	}
 	return tx.undoSteps(ctx)
@@ -107,6 +111,7 @@ func (tx *transaction) undoSteps(ctx context.Context) error {
 			err = tx.retryBlocked(ctx)
 		}
 		if errors.Is(err, ErrDirty) && !tx.trial {
+			tx.outside.otherColumns = !tx.outside.changedOnly && s.comparesInPart()
 			err = tx.withDifferences(ctx, tx.steps[:i+1], err)
 		}
 		if err != nil {
@@ -186,9 +191,12 @@ func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 	return *s.current, s.checkKey(*s.current)
 }
 
-// alreadyUndone reports whether the rows equal the before image instead of the after image. If they equal neither, the
-// error is ErrDirty.
+// alreadyUndone reports whether the rows equal the before image instead of the after image. If they equal neither, or
+// checkUndone objects, the error is ErrDirty.
 func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image.Image) (bool, error) {
+	if tx.outside.changedOnly && s.comparesInPart() {
+		tx.adoptOtherColumns(s, current)
+	}
 	dirty, err := tx.compareUnstamped(ctx, s, s.After, current)
 	if err != nil || dirty == nil {
 		return false, err
@@ -196,14 +204,20 @@ func (tx *transaction) alreadyUndone(ctx context.Context, s *step, current image
 	if s.doubt != nil {
 		return false, s.doubt
 	}
-	if difference, err := tx.compare(s, s.Before, current); err != nil || difference == nil {
-		return true, err
+	if difference, err := tx.compare(s, s.Before, current); err != nil {
+		return false, err
+	} else if difference == nil {
+		return true, tx.checkUndone(s, current)
 	}
+	return false, s.dirtyError(dirty, current)
+}
+
+func (s *step) dirtyError(first *image.Difference, current image.Image) error {
 	rows, err := image.Story(s.table, s.Before, image.Untimed(s.table, s.After), current)
 	if err != nil {
-		return false, err
+		return err
 	}
-	return false, &DirtyError{*dirty, strings.Join(rows, "\n")}
+	return &DirtyError{*first, strings.Join(rows, "\n")}
 }
 
 // compare returns nil if the rows that were found are as an image of the step expects.

@@ -25,7 +25,7 @@ type Change struct {
 // Try undoes changes on the session that has made them, and checks the result as a rollback does. The caller takes that
 // back with a savepoint. probed counts the rows that it has written beyond those of the changes.
 func Try(ctx context.Context, d dialect.Dialect, s dialect.Session, changes []Change) (probed int, err error) {
-	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, how: d.Restoration(), trial: true}
+	tx := &transaction{Reader: rowread.Reader{Dialect: d, Session: s}, how: d.Restoration(), trial: true, outside: new(outsideWriters)}
 	tx.how.Write = nil // it may change the session's settings
 	for _, c := range changes {
 		if c.Extension != undo.Keyless || c.Table.Policies { // the planner refuses triggers on the undo of those

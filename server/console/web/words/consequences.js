@@ -100,6 +100,10 @@ export const consequences = {
     "XA RECOVER 或 pg_prepared_xacts 会列出该分支。",
   "The service checks that it is gone.":
     "服务会确认它已不存在。",
+  "This accepts the rows that are already as they were before, and rolls back the rest of the branch.":
+    "接受那些已经是原值的行，并回滚该分支的其余部分。",
+  "If another writer's change has made them so by chance, that change is lost.":
+    "如果它们只是因其他写入方的修改而碰巧回到原值，那次修改将会丢失。",
   "This keeps all rows of the branch as they are now, which may be half of a transaction.":
     "该分支的所有行保持现状，这可能只是事务的一半。",
   "Its locks are released.":

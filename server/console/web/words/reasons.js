@@ -4,6 +4,12 @@
 
 /** @type {Record<string, string>} */
 export const reasons = {
+  "the rows are as they were before the statement, but perhaps by chance: ": "这些行与语句执行前相同，但可能只是巧合：",
+  "to keep the other writer's change, use qiao tx sql; if the rows are right, use qiao tx resolve":
+    "要保留其他写入方的修改，请用 qiao tx sql；如果这些行是正确的，请用 qiao tx resolve",
+  "only columns that the statements left alone differ: with datasource.Config.CompareChangedOnly, ":
+    "只有语句未涉及的列不同：设置 datasource.Config.CompareChangedOnly 后，",
+  "a retry rolls this branch back and keeps them": "重试即可回滚该分支并保留这些列",
   "timeout: it was not committed within ": "超时：未在时限内提交，时限为 ",
   "rolled back by an operator: ": "由运维人员回滚：",
   "it was undecided in the restored backup of ": "它在所恢复的备份中尚未决议，备份时间为 ",

@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
+	h.Helper()
+	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	answer, err := c.Get("http://" + h.server.address + "/metrics")
+	require.NoError(h, err)
+	defer answer.Body.Close()
+	text, err := io.ReadAll(answer.Body)
+	require.NoError(h, err)
+	require.Contains(h, string(text), fmt.Sprintf("qiao_hazards_total{kind=%q} %d\n", kind, n))
+}
+
+func TestHazardsOfAllNodesReachTheDoctor(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	leads, others := c.leader()
+	for _, name := range []string{leads, others[0]} {
+		h := &hanging{T: t, server: c.all[name]}
+		h.requireHazards(ext.HazardLateWrite, 0)
+		app, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
+		require.NoError(t, err)
+		for range 100 {
+			hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardLateWrite, XID: h.server.address + ":7", Cause: "late\x1b[2J\nok"})
+		}
+		require.NoError(t, app.Close(t.Context()))
+		h.requireHazards(ext.HazardLateWrite, 100)
+	}
+	h := &hanging{T: t, server: c.all[others[1]]}
+	out := h.failsWith("there are problems", "doctor")
+	require.Regexp(t, `PROBLEM hazard late-write: .*: 200 since .*\n.* shop .*:7: late.*ok\n`, out)
+	require.Contains(t, out, ext.HazardLateWrite.Remedy())
+	require.NotContains(t, out, "\x1b")
+	var report struct{ Findings []doctor.Finding }
+	require.NoError(t, json.Unmarshal([]byte(h.failsWith("", "doctor", "--json")), &report))
+	require.True(t, slices.ContainsFunc(report.Findings, func(f doctor.Finding) bool { return len(f.Examples) == hazard.Examples }))
+}
+
+func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
+	t.Parallel()
+	h := stockOnSQLite(t)
+	h.exec("ALTER TABLE stock ADD views INT")
+	// sell takes 1 of 100, lets a job write the row, and rolls back.
+	sell := func(checked bool, item, job string, operate func(x string)) {
+		c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: checked}})
+		require.NoError(t, err)
+		defer func() { require.NoError(t, c.Close(context.Background())) }()
+		db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: h.driver, DSN: h.dsn, CompareChangedOnly: true})
+		require.NoError(t, err)
+		defer db.Close()
+		h.exec("INSERT INTO stock VALUES ('" + item + "', 100, 0)")
+		var x string
+		err = c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			x = xid.FromContext(ctx)
+			_, err := db.ExecContext(ctx, "UPDATE stock SET amount = amount - 1 WHERE item = ?", item)
+			require.NoError(t, err)
+			h.exec("UPDATE stock SET " + job + " WHERE item = '" + item + "'")
+			return errors.New("no money")
+		})
+		require.Equal(t, operate != nil, errors.Is(err, tm.ErrHeuristic), err)
+		if operate != nil {
+			operate(x)
+		}
+	}
+	sell(true, "viewed", "views = 1", nil)
+	sell(false, "by hand", "amount = 7", func(x string) {
+		h.exec("UPDATE stock SET amount = 100")
+		h.run("tx", "retry", x, "--reason", "put back")
+	})
+	h.requireHazards(ext.HazardAlreadyUndone, 0)
+
+	sell(false, "lost", "amount = amount + 1", nil)
+	h.requireHazards(ext.HazardAlreadyUndone, 1)
+	sell(true, "kept", "amount = amount + 1, views = 1", func(x string) {
+		require.Contains(t, h.run("tx", "show", x), "amount before 100, after 99, found 100")
+		h.failsWith("has not ended", "tx", "retry", x, "--reason", "too early")
+		script := h.run("tx", "sql", "--amount", "amount")
+		h.exec(script)
+		h.run("tx", "retry", x, "--reason", "set aside")
+		h.exec(script)
+	})
+	require.Equal(t, 101, h.amount("kept"))
+	sell(true, "right", "amount = 100", func(x string) {
+		d := h.stuck()
+		offer := offered(&d, operator.Resolve)
+		require.Nil(t, offer.Work, "without its undo record, the branch's other rows would stay changed")
+		h.run(typed(offer, "")...)
+		require.Contains(t, h.run("tx", "show", x), "Rollbacked")
+	})
+	require.Equal(t, 100, h.amount("right"))
+	h.requireHazards(ext.HazardAlreadyUndone, 3)
+}
