@@ -27,12 +27,12 @@ func newCompensable(w *world, index int) *compensable {
 	}
 }
 
-func (c *compensable) work(t *transaction, _ int, delta int64, done func(bool)) {
-	m := &protocol.BranchRegister{XID: t.xid, Type: protocol.TypeSagaAnnotation, ResourceID: c.name, ApplicationData: "{}"}
+func (c *compensable) work(in scope, _ int, delta int64, done func(bool)) {
+	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeSagaAnnotation, ResourceID: c.name, ApplicationData: "{}"}
 	key := ""
-	if t.qiao {
+	if in.qiao {
 		c.requests++
-		key = fmt.Sprintf("%s-%d", c.name, c.requests)
+		key = fmt.Sprintf("%s-%d", c.name, c.requests) + in.mark
 	}
 	c.register(m, key, func(r *protocol.BranchRegisterResult) {
 		if r == nil || r.Code != protocol.ResultSuccess {

@@ -63,35 +63,35 @@ func (d *database) crash() {
 // maxLockTries bounds how often a statement that met a lock is run again.
 const maxLockTries = 6
 
-func (d *database) work(t *transaction, row int, delta int64, done func(bool)) {
-	if t.qiao && d.w.plan.Reserves {
-		d.execute(t, row, delta, done)
+func (d *database) work(in scope, row int, delta int64, done func(bool)) {
+	if in.qiao && d.w.plan.Reserves {
+		d.execute(in, row, delta, done)
 		return
 	}
-	d.try(t, row, delta, maxLockTries, done)
+	d.try(in, row, delta, maxLockTries, done)
 }
 
 // try is work for Java and for older SDKs. It runs the statement once, as one local transaction that ends
 // with the registration of the branch and the local commit.
-func (d *database) try(t *transaction, row int, delta int64, tries int, done func(bool)) {
+func (d *database) try(in scope, row int, delta int64, tries int, done func(bool)) {
 	if tries == 0 {
 		done(false)
 		return
 	}
 	retry := func() {
 		wait := d.w.between(20*time.Millisecond, 300*time.Millisecond)
-		d.w.after(wait, d.alive(func() { d.try(t, row, delta, tries-1, done) }))
+		d.w.after(wait, d.alive(func() { d.try(in, row, delta, tries-1, done) }))
 	}
 	if d.locked[row] {
 		retry()
 		return
 	}
 	if d.w.chance(0.2) {
-		d.checkLocks(t.xid, row)
+		d.checkLocks(in.xid, row)
 	}
 	d.locked[row] = true
 	before := d.rows[row]
-	m := &protocol.BranchRegister{XID: t.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(row)}
+	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(row)}
 	e := ext.Register{Wait: d.lockWait()}
 	if d.isDebit(delta) {
 		e.Shared = len(m.LockKey)

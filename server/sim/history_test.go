@@ -53,7 +53,7 @@ func requireOrder(t *testing.T, seed uint64, history []*operation) {
 		for _, o := range history {
 			t.Logf("%+v", *o)
 		}
-		require.Fail(t, "clients were told what cannot be", "replay: go test ./server/sim -run TestSeeds -seed %d -v", seed)
+		require.Fail(t, "clients were told what cannot be", "replay: go test ./server/sim -run %s -seed %d -v", t.Name(), seed)
 	}
 }
 

@@ -244,7 +244,7 @@ func (n *node) answered(id uint64, r request, m protocol.Message, head ext.Head)
 		}
 	}
 	presumed := w.presumed
-	w.truth.answered(n, r, m)
+	w.truth.answered(n, r, m, head)
 	if w.presumed > presumed && w.plan.NodeCrash > 0 && w.strikes(crashedNode, 0.03) {
 		w.after(0, func() { // when that is not durable yet
 			if n.life == life {

@@ -16,7 +16,7 @@ type participant interface {
 	restart()
 	// work does phase one of a change by delta in the global transaction, and reports whether it was done; after a
 	// crash it never tells.
-	work(t *transaction, row int, delta int64, done func(ok bool))
+	work(in scope, row int, delta int64, done func(ok bool))
 	// query sends a lock query.
 	query(r request, answered func(lockable bool))
 	// obey carries a phase-two request out and returns the answer.

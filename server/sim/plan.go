@@ -79,6 +79,8 @@ type plan struct {
 	Reserves bool
 	// Claims: calls of services may be delivered twice, and clients of ours claim them.
 	Claims bool
+	// Receipts: clients of ours commit with receipts, and their calls leave orphans.
+	Receipts bool
 	// BackgroundFrom is from how many Batches a leader applies an entry in the background; 0 means never.
 	BackgroundFrom int
 }

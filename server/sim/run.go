@@ -24,6 +24,8 @@ type Options struct {
 	// Suspended, when not 0, makes a world of three nodes in which nothing else happens than that leaders are suspended:
 	// after an entry, with this probability.
 	Suspended float64
+	// Receipts adds receipts to the world, and calls that are repeated, abandoned or late.
+	Receipts bool
 }
 
 // Report is what a run showed.
@@ -210,7 +212,7 @@ func (w *world) checkEnd() {
 			continue
 		}
 		for _, b := range r.branches {
-			if isClaim(&b) {
+			if isClaim(&b) || hasFailed(&b) {
 				continue
 			}
 			if did := w.participant(b.ResourceID).outcome(b.ID); did != undecided && did != r.decision {

@@ -18,7 +18,7 @@ func newSagaApp(w *world) *sagaApp {
 }
 
 // work implements participant; a saga calls its services itself.
-func (*sagaApp) work(*transaction, int, int64, func(bool)) {}
+func (*sagaApp) work(scope, int, int64, func(bool)) {}
 
 func (a *sagaApp) obey(m protocol.Message) protocol.Message {
 	o, decided := orderOf(m)

@@ -29,7 +29,7 @@ func TestMain(m *testing.M) {
 // Whatever a world does to the coordinators, the invariants hold.
 func TestSeeds(t *testing.T) {
 	if *seed != 0 {
-		replay(t, *seed)
+		replay(t, *seed, Options{})
 		return
 	}
 	total := Report{Reached: map[string]int{}}
@@ -61,18 +61,41 @@ func TestSeeds(t *testing.T) {
 	require.NotZero(t, total.Parked)
 	require.NotZero(t, total.Lost)
 	require.NotContains(t, total.Faults, 0, "a kind of fault never happened: run more seeds")
-	for _, situation := range []string{
+	requireReached(t, total.Reached,
 		"a statement restarts", "a node asks the arbiter", "a row is shared", "a commit hands its row off",
 		"a deadlock is broken", "a second delivery is refused",
 		"several entries are applied in the background", "a closing node answers a waiter",
-	} {
-		t.Logf("%7d × %s", total.Reached[situation], situation)
-		require.NotZero(t, total.Reached[situation], "it never happened that %s: run more seeds", situation)
+	)
+}
+
+// A checked commit has exactly the known work, and no mismatch is false.
+func TestReceipts(t *testing.T) {
+	o := Options{Receipts: true}
+	if *seed != 0 {
+		replay(t, *seed, o)
+		return
+	}
+	reached := map[string]int{}
+	for s := *first; s < *first+max(seedCount()/8, 60); s++ {
+		r := Run(s, o)
+		require.Empty(t, r.Violations, "replay: go test ./server/sim -run TestReceipts -seed %d -v", s)
+		requireOrder(t, s, r.history)
+		for situation, n := range r.Reached {
+			reached[situation] += n
+		}
+	}
+	requireReached(t, reached, "a mismatch ends in a commit", "a mismatch ends in a rollback",
+		"a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
+}
+
+func requireReached(t *testing.T, reached map[string]int, situations ...string) {
+	for _, situation := range situations {
+		t.Logf("%7d × %s", reached[situation], situation)
+		require.NotZero(t, reached[situation], "it never happened that %s: run more seeds", situation)
 	}
 }
 
-func replay(t *testing.T, s uint64) {
-	o := Options{}
+func replay(t *testing.T, s uint64, o Options) {
 	if testing.Verbose() {
 		o.Trace = os.Stdout
 	}

@@ -33,11 +33,11 @@ type statement struct {
 	other string
 	// explicit: the application has begun the local transaction, and reads the other row after it has changed the first.
 	explicit bool
-	// holder names the present local transaction.
-	holder   string
-	locked   bool
-	deadline time.Duration
-	done     func(ok bool)
+	// holder names the present local transaction, and ends with the mark of its scope.
+	holder, mark string
+	locked       bool
+	deadline     time.Duration
+	done         func(ok bool)
 }
 
 func (d *database) newStatement(xid string, row int, done func(bool)) *statement {
@@ -50,9 +50,10 @@ func (d *database) newStatement(xid string, row int, done func(bool)) *statement
 }
 
 // execute is work for a client that reserves.
-func (d *database) execute(t *transaction, row int, delta int64, done func(bool)) {
+func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	w := d.w
-	s := d.newStatement(t.xid, row, done)
+	s := d.newStatement(in.xid, row, done)
+	s.mark, s.holder = in.mark, s.holder+in.mark
 	s.delta, s.explicit = delta, w.rng.IntN(2) == 0
 	if other := w.rng.IntN(min(len(d.rows), 3)); w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
 		s.other = lockKey(other)
@@ -141,7 +142,7 @@ func (s *statement) release(scope string) {
 func (s *statement) queue() {
 	s.d.w.reach("a statement restarts")
 	s.unlock()
-	s.holder = s.d.w.newName()
+	s.holder = s.d.w.newName() + s.mark
 	s.reserve(s.firstRows(), s.timeLeft(), func(granted bool) {
 		if granted || s.explicit && s.d.w.chance(0.5) {
 			s.run()

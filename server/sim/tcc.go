@@ -35,12 +35,12 @@ func newTCC(w *world, index int) *tccAction {
 	}
 }
 
-func (a *tccAction) work(t *transaction, _ int, delta int64, done func(bool)) {
-	m := &protocol.BranchRegister{XID: t.xid, Type: protocol.TypeTCC, ResourceID: a.name, ApplicationData: "{}"}
+func (a *tccAction) work(in scope, _ int, delta int64, done func(bool)) {
+	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeTCC, ResourceID: a.name, ApplicationData: "{}"}
 	key := ""
-	if t.qiao {
+	if in.qiao {
 		a.requests++
-		key = fmt.Sprintf("%s-%d", a.name, a.requests)
+		key = fmt.Sprintf("%s-%d", a.name, a.requests) + in.mark
 	}
 	a.register(m, key, func(r *protocol.BranchRegisterResult) {
 		if r == nil || r.Code != protocol.ResultSuccess {

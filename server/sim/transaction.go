@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/coordinator"
 )
 
@@ -27,6 +28,8 @@ type transaction struct {
 	over bool
 	// late counts the requests that it will repeat after a long while.
 	late int
+	// knows is nil unless it takes receipts.
+	knows *knowledge
 }
 
 // step is one call of a service.
@@ -85,6 +88,9 @@ func (t *transaction) begin() {
 			return
 		}
 		t.xid = r.XID
+		if t.w.plan.Receipts && t.qiao && !t.saga && t.w.rush == nil {
+			t.takeReceipts()
+		}
 		if !t.saga && t.w.chance(0.1) {
 			t.status()
 		}
@@ -136,6 +142,15 @@ func (t *transaction) together() {
 
 // work calls a service; finish learns once whether it did its part in time.
 func (t *transaction) work(s step, finish func(ok bool)) {
+	if t.knows != nil {
+		t.workWithReceipt(s, finish)
+	} else {
+		t.invoke(s, "", finish)
+	}
+}
+
+// invoke is one attempt at work, whose branch gets the mark.
+func (t *transaction) invoke(s step, mark string, finish func(ok bool)) {
 	open := true
 	once := func(ok bool) {
 		if open {
@@ -148,7 +163,7 @@ func (t *transaction) work(s step, finish func(ok bool)) {
 	}
 	run := func() {
 		if s.at.running() {
-			s.at.work(t, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
+			s.at.work(scope{t.xid, t.qiao, mark}, s.row, s.delta, func(ok bool) { t.w.deliver(true, func() { once(ok) }) })
 		}
 	}
 	if t.qiao && t.w.plan.Claims {
@@ -186,6 +201,9 @@ func (t *transaction) status() {
 func (t *transaction) ask(m protocol.Message, d decision) {
 	t.w.truth.ask(t.xid, d)
 	c := call{request: request{from: t.caller(), message: m}, tries: 3}
+	if k := t.knows; k != nil && d == commit {
+		c.head = ext.Commit{Receipt: &k.receipt, Checked: k.checked}.Head()
+	}
 	first := c
 	first.first = func(m protocol.Message, head map[string]string) { t.w.truth.presumed(t.xid, m, head) }
 	t.w.call(first, func(protocol.Message) { t.over = true })

@@ -53,6 +53,8 @@ type begun struct {
 	unknown bool
 	// givenUp: a client took it for rolled back, as its first request to commit met nothing.
 	givenUp bool
+	// knows is nil unless its client takes receipts.
+	knows *knowledge
 }
 
 // record is what became of one transaction.
@@ -68,7 +70,7 @@ type record struct {
 	// the latest.
 	finishedAt int64
 	movedAt    time.Duration
-	// branches are all that were ever registered.
+	// branches are all that were ever registered, with their last status.
 	branches map[int64]storage.Branch
 }
 
@@ -143,6 +145,14 @@ func (t *truth) applied(b *storage.Batch) {
 	}
 	for _, branch := range b.Add {
 		t.added(r, b, branch)
+	}
+	for _, c := range b.Change {
+		branch := r.branches[c.ID]
+		branch.Status = c.Status
+		r.branches[c.ID] = branch
+	}
+	if r.knows != nil && r.decision == undecided && txn.Status(&after) != protocol.StatusBegin {
+		t.checkKnown(r, b, &before)
 	}
 	t.decided(r, b)
 	t.checkBranches(r, b, &before)
@@ -219,13 +229,7 @@ func (t *truth) decided(r *record, b *storage.Batch) {
 // removed checks that a branch is forgotten, and its locks with it, only when
 // its participant has done what was decided.
 func (t *truth) removed(r *record, batch *storage.Batch, b *storage.Branch) {
-	status := b.Status
-	for _, c := range batch.Change {
-		if c.ID == b.ID {
-			status = c.Status
-		}
-	}
-	if status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b) {
+	if last := r.branches[b.ID]; hasFailed(&last) {
 		return
 	}
 	if isClaim(b) {
@@ -245,6 +249,11 @@ func (t *truth) removed(r *record, batch *storage.Batch, b *storage.Branch) {
 		t.w.violate("I2", "%s: branch %d of %s is forgotten, decided is %s, its participant did %s",
 			batch.XID, b.ID, b.ResourceID, r.decision, did)
 	}
+}
+
+// hasFailed reports whether a branch has certainly done nothing, so that its transaction may commit without it.
+func hasFailed(b *storage.Branch) bool {
+	return b.Status == protocol.BranchPhaseOneFailed && !mayHaveCommitted(b)
 }
 
 // mayHaveCommitted reports whether a branch whose client says that it failed has to be asked.
@@ -326,7 +335,7 @@ func (t *truth) inTurn(r *record, id int64, d decision) {
 const orderLife = 5*time.Second + time.Millisecond
 
 // answered checks an answer as it leaves a node.
-func (t *truth) answered(n *node, r request, answer protocol.Message) {
+func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.Head) {
 	switch m := answer.(type) {
 	case *protocol.GlobalBeginResult:
 		if m.Code == protocol.ResultSuccess {
@@ -346,6 +355,9 @@ func (t *truth) answered(n *node, r request, answer protocol.Message) {
 		xid := r.message.(*protocol.GlobalCommit).XID
 		t.remembered(xid, m.TxResult, m.Status)
 		t.answeredCommit(xid, m.Status)
+		if m.Code == protocol.ResultSuccess && ext.ParseCommit(r.head).Receipt != nil {
+			t.answeredReceipt(xid, ext.ParseVerdict(head))
+		}
 	case *protocol.GlobalRollbackResult:
 		xid := r.message.(*protocol.GlobalRollback).XID
 		t.remembered(xid, m.TxResult, m.Status)

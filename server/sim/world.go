@@ -79,6 +79,9 @@ func newWorld(seed uint64, o Options) *world {
 	if o.Suspended > 0 {
 		w.plan.suspends(o.Suspended)
 	}
+	if o.Receipts {
+		w.plan.Receipts, w.plan.Reserves = true, true // only that path of AT has request keys
+	}
 	w.logf("seed %d: %+v", seed, w.plan)
 	w.truth = newTruth(w, memory.New())
 	for i := range w.plan.Nodes {

@@ -71,12 +71,12 @@ func (d *xaDatabase) finish(b *xaBranch, s xaState) {
 	}
 }
 
-func (d *xaDatabase) work(t *transaction, row int, delta int64, done func(bool)) {
-	m := &protocol.BranchRegister{XID: t.xid, Type: protocol.TypeXA, ResourceID: d.name}
+func (d *xaDatabase) work(in scope, row int, delta int64, done func(bool)) {
+	m := &protocol.BranchRegister{XID: in.xid, Type: protocol.TypeXA, ResourceID: d.name}
 	key := ""
-	if t.qiao {
+	if in.qiao {
 		d.requests++
-		key = fmt.Sprintf("%s-%d", d.name, d.requests)
+		key = fmt.Sprintf("%s-%d", d.name, d.requests) + in.mark
 		m.ApplicationData = fmt.Sprint(d.life) // the sessions of this life
 	}
 	began := d.w.now
