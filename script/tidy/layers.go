@@ -256,6 +256,7 @@ func Packages() []Package {
 		{"script/mutants", false, "puts defects into copies of our own source, each of which a suite must detect", nil},
 		{"cmd/qiao/internal/migrate", false, "rewrites programs that use seata-go, for qiao migrate", []string{"internal/bounded"}},
 		{"cmd/qiao/internal/starter", false, "generates a skeleton of a service, for qiao new", nil},
+		{"test/receipts", false, "tests the comparison of receipts on real servers, with every store", nil},
 		{"test/overhttp", false, "tests transactions over HTTP against real servers", nil},
 		{"test/isolation", false, "tests what concurrent global transactions under AT see of each other", nil},
 		{"test/differential", false, "tests AT against the bare drivers with generated schemas, statements and migrations", nil},

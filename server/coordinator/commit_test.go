@@ -66,7 +66,10 @@ func TestReceiptHasNoVerdictWithoutADecision(t *testing.T) {
 		b.registerMarked(b.c, x)
 		b.store.onApply(func(*storage.Batch) error { return storage.ErrUnavailable })
 		require.Zero(t, ext.ParseVerdict(b.commitNothing(x, false).head()))
+		require.Zero(t, b.c.cfg.Hazards.Total(ext.HazardOrphan))
 		b.store.onApply(nil)
 		requireOrphan(t, b.commitNothing(x, false), protocol.StatusAsyncCommitting)
+		b.commitNothing(x, false)
+		require.EqualValues(t, 1, b.c.cfg.Hazards.Total(ext.HazardOrphan), "a repetition is not reported")
 	})
 }
