@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 
@@ -76,28 +77,54 @@ func TestApplyLeavesItsReceiverAlone(t *testing.T) {
 
 // Then is what the coordinator folds waiting events with.
 func TestThenIsBothBatchesInTurn(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		var s State
-		for range rapid.IntRange(0, 3).Draw(t, "before") {
-			if next, err := s.Apply(drawStep(t, s)); err == nil && !next.Finished() {
-				s = next
-			}
-		}
-		b := drawStep(t, s)
+	s, err := State{}.Apply(&Batch{XID: "a:1:9", Global: &Global{ID: 9}, Add: []Branch{{ID: 1, Locked: true}, {ID: 2, Locked: true}}})
+	require.NoError(t, err)
+	// All pairs are tried, since few random ones are valid.
+	compared := 0
+	for _, b := range everyStep(s, 1) {
 		middle, err := s.Apply(b)
-		if err != nil || middle.Finished() {
-			return
-		}
-		next := drawStep(t, middle)
-		want, err := middle.Apply(next)
-		if err != nil || reorders(b, next) {
-			return
-		}
-		got, err := s.Apply(b.Then(next))
 		require.NoError(t, err)
-		got.Revision = want.Revision
-		require.Equal(t, want, got)
-	})
+		if middle.Finished() {
+			continue
+		}
+		// The second names the same branch, another one, or the one that the first adds.
+		for _, next := range slices.Concat(everyStep(middle, 1), everyStep(middle, 2), everyStep(middle, 11)) {
+			want, err := middle.Apply(next)
+			if err != nil || reorders(b, next) {
+				continue
+			}
+			got, err := s.Apply(b.Then(next))
+			require.NoError(t, err)
+			got.Revision = want.Revision
+			require.Equal(t, want, got, "%+v, then %+v", b, next)
+			compared++
+		}
+	}
+	require.Greater(t, compared, 5000)
+}
+
+// everyStep returns a batch for s with each combination of parts. They concern the branch id, and add id+10.
+func everyStep(s State, id int64) []*Batch {
+	data := fmt.Sprint(s.Revision)
+	steps := []*Batch{{XID: s.XID, Revision: s.Revision}}
+	for _, set := range []func(*Batch){
+		func(b *Batch) { b.Global = &Global{ID: 9, DueAt: int64(s.Revision)} },
+		func(b *Batch) { b.Add = []Branch{{ID: id + 10, Locked: true}} },
+		func(b *Batch) {
+			b.Change = []BranchChange{{ID: id, Status: protocol.BranchPhaseOneDone, ApplicationData: &data}}
+		},
+		func(b *Batch) { b.Unlock = []int64{id} },
+		func(b *Batch) { b.UnlockAll = true },
+		func(b *Batch) { b.Remove = []int64{id} },
+		func(b *Batch) { b.Finish = &Tombstone{Outcome: protocol.StatusCommitted} },
+	} {
+		for _, without := range steps {
+			with := *without
+			set(&with)
+			steps = append(steps, &with)
+		}
+	}
+	return steps
 }
 
 // reorders reports whether the parts of b and next, put together, would take effect in another order: what b releases
