@@ -108,7 +108,8 @@ func TestEveryStarterWorks(t *testing.T) {
 	tree, err := filepath.Abs(source)
 	require.NoError(t, err)
 	work := []string{"work", "init", tree, filepath.Join(tree, "client/dubbo")} // which Go has compiled already
-	test := []string{"test", "-vet=all", "-ldflags=-s -w", "-v"}
+	// go test -vet=all would not find what go vet has cached about the libraries.
+	vet, test := []string{"vet"}, []string{"test", "-vet=off", "-ldflags=-s -w", "-v"}
 	for i, rpc := range starter.RPCs() {
 		mode := starter.Modes()[i%len(starter.Modes())]
 		dir := filepath.Join(root, rpc)
@@ -124,9 +125,9 @@ func TestEveryStarterWorks(t *testing.T) {
 		assert.Contains(t, answer.Files, "service_test.go")
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "wrong_test.go"), []byte(whatGoesWrong), 0o600))
 		allowDrop(t, filepath.Join(dir, "service.go"))
-		work, test = append(work, "./"+rpc), append(test, "./"+rpc+"/...")
+		work, vet, test = append(work, "./"+rpc), append(vet, "./"+rpc+"/..."), append(test, "./"+rpc+"/...")
 	}
-	for _, args := range [][]string{work, test} {
+	for _, args := range [][]string{work, test, vet} {
 		cmd := exec.CommandContext(t.Context(), "go", args...)
 		cmd.Dir = root
 		text, err := cmd.CombinedOutput()

@@ -6,6 +6,7 @@ import (
 	"go/token"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"testing"
 
@@ -19,6 +20,7 @@ import (
 func TestEverythingCompilesForMacOS(t *testing.T) {
 	testenv.Integration(t)
 	testenv.UsesTree()
+	defer debug.SetGCPercent(debug.SetGCPercent(400)) // nearly all that is allocated stays in use
 	tree, err := filepath.Abs(root)
 	require.NoError(t, err)
 	for _, dir := range []string{

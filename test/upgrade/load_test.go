@@ -61,7 +61,7 @@ func load(t *testing.T, dir string, paths []string) packageSet {
 	loaded, err := packages.Load(&packages.Config{
 		Mode:       packages.NeedName | packages.NeedTypes | packages.NeedExportFile | packages.NeedImports,
 		Dir:        filepath.Join(root, dir),
-		BuildFlags: testenv.RaceFlags(dir, testenv.BuildFlags()), // as make test has compiled them
+		BuildFlags: testenv.RaceFlags(dir, testenv.BuildFlags()), // as this run has compiled them
 	}, paths...)
 	require.NoError(t, err)
 	require.Len(t, loaded, len(paths))

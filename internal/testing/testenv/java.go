@@ -24,7 +24,11 @@ import (
 // quickStart are options of a virtual machine that is to be ready soon and to leave
 // the processors to others; what it computes later takes longer. What it has to say goes
 // where it does not mix with the program's answers.
-var quickStart = []string{"-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=error:stderr"}
+var quickStart = []string{
+	"-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xlog:disable", "-Xlog:all=error:stderr",
+	// Verifying classes, and collecting garbage whenever their space grows, take a sixth of a start.
+	"-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote", "-XX:MetaspaceSize=256m",
+}
 
 // Java is the command that runs a Java program for a test; the arguments are options of
 // the virtual machine, which come after quickStart, the main class and the program's
@@ -120,6 +124,9 @@ func sharedClasses(classpath, main string) []string {
 	}
 	if err == nil && magic != [4]byte{} {
 		return []string{"-XX:SharedArchiveFile=" + archive}
+	}
+	if isSet("CI") { // an archive costs more than it saves within one run
+		return nil
 	}
 	// Writing it takes seconds, so of several that start now only one does.
 	turn := archive + ".turn"

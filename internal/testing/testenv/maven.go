@@ -27,7 +27,7 @@ func NeedJava(t testing.TB) {
 
 // MavenOptions are for the environment variable MAVEN_OPTS: Maven ends before its code is worth
 // compiling well.
-const MavenOptions = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+const MavenOptions = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote"
 
 // maven is the command that runs Maven.
 func maven(arguments ...string) *exec.Cmd {

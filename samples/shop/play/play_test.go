@@ -33,7 +33,7 @@ func TestMain(m *testing.M) {
 	if binaries, err = os.MkdirTemp("", "qiao-shop-test-"); err != nil {
 		panic(err)
 	}
-	if err := os.Setenv("MAVEN_OPTS", testenv.MavenOptions); err != nil {
+	if err := os.Setenv("MAVEN_OPTS", testenv.MavenOptions+" "+os.Getenv("MAVEN_OPTS")); err != nil {
 		panic(err)
 	}
 	code := leaks.Run(m)
