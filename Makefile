@@ -63,7 +63,7 @@ shops: ## the shop in every mix of transport, mode and languages (needs Maven)
 test: ## the tests that need Go alone
 	@script/test test
 
-integration: ## lint and all tests, with real servers, Java, a browser and the race detector; says what it will install first
+integration: ## lint and all tests, with real servers, Java, a browser and, for the core, the race detector; says what it will install first
 	@script/test integration
 
 check: lint test ## lint and test
@@ -74,8 +74,8 @@ workflows: ## check .github/workflows
 flaky: ## tests of the packages that differ from BASE, repeated on busy processors; PACKAGES='./saga ./tm' names others, PACKAGES=./... all
 	@script/test flaky $(if $(BASE),-base '$(BASE)') $(if $(PACKAGES),-packages '$(PACKAGES)') $(FLAKY)
 
-race: ## the tests alone, uncached, with the race detector
-	go test -race -count=1 -timeout 2h ./...
+race: ## the integration tests, uncached, with the race detector also for tools, samples, Java suites and the other modules
+	@script/test race
 
 lint: ## gofmt, go vet, staticcheck and the rules of script/tidy
 	@script/test lint
@@ -108,7 +108,7 @@ kills: ## kill -9 of processes that write to the store and of sessions with XA b
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
 
-beside: ## our coordinator and a Java one on the same tables of MariaDB and MySQL, moved to and fro under load for BESIDE each (needs Maven)
+beside: ## our coordinator and a Java one on the same tables of MariaDB, MySQL and PostgreSQL, moved to and fro under load for BESIDE each (needs Maven)
 	go test -count=1 -timeout 2h -v ./test/sidebyside -long $(BESIDE)
 
 neighbours: ## the suites on servers that take long to get (Consul, Eureka, Polaris, a Nacos-compatible one, Pixiu, Kafka, Jaeger, Arana, ShardingSphere, seekdb): compiled once, for up to half an hour, into the user's cache (needs cargo and Maven); on an envoy on the PATH; on Seata's naming server and Apollo, if QIAO_TEST_SEATA_NAMINGSERVER is the class path of the one and QIAO_TEST_APOLLO the apollo-configservice.jar of the other

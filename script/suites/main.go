@@ -14,7 +14,9 @@ import (
 const usage = `Run this at the root of the tree: suites VERB
 
   test         the tests that need Go alone
-  integration  the checks, and all tests of all modules, with real servers and the race detector
+  integration  the checks, and all tests of all modules, with real servers and, for the core, the race detector
+  race         the tests of all concurrent packages, with the race detector
+  fetch        download ahead what integration needs
   lint         the checks alone
   flaky        the tests of changed packages, again and again on busy processors`
 
@@ -32,7 +34,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	verbs := map[string]func(context.Context, *report, []string) error{
-		"test": testUnit, "integration": testAll, "lint": lint, "flaky": testAgain,
+		"test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testAgain,
 	}
 	switch {
 	case len(args) > 0 && args[0] == burnVerb:

@@ -82,10 +82,28 @@ func TestSequentialPackagesStartNoGoroutine(t *testing.T) {
 			ast.Inspect(file, func(n ast.Node) bool {
 				_, started := n.(*ast.GoStmt)
 				call, ok := n.(*ast.SelectorExpr)
-				require.False(t, started || ok && call.Sel.Name == "Go", "%s starts a goroutine: see sequential in tests.go", name)
+				require.False(t, started || ok && call.Sel.Name == "Go", "%s starts a goroutine: see sequential in race.go", name)
 				return true
 			})
 		}
+	}
+}
+
+func TestTheCoreHasTheRaceDetector(t *testing.T) {
+	concurrent := []string{
+		"client", "tm", "rm/tcc", "datasource/at", "datasource/xa", "saga", "outbox", "protocol/rpc", "server/coordinator",
+		"storage/replica", "storage/sqldb", "test/faults", "test/history", "test/isolation",
+	}
+	others := []string{"protocol/native", "cmd/qiao", "test/javaclient"}
+	rest, core := divideCore(append(concurrent, others...))
+	require.ElementsMatch(t, concurrent, core)
+	require.ElementsMatch(t, others, rest)
+}
+
+// CI ignores a failure of fetch, so a project that has moved would only make it slower.
+func TestFetchedProjectsExist(t *testing.T) {
+	for _, dir := range mavenProjects {
+		require.FileExists(t, filepath.Join("../..", dir, "pom.xml"))
 	}
 }
 

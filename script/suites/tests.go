@@ -9,18 +9,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
-	"github.com/qiao-tx/qiao/script/tidy"
 )
 
 // ours is the path of the root module; the others have their directory behind it.
@@ -29,9 +26,10 @@ const ours = "github.com/qiao-tx/qiao"
 // longest are the packages that take longest. They start first, so that none of them runs
 // alone at the end.
 var longest = []string{
-	"server/console", "cmd/qiao", "datasource/at", "test/javaclient", "test/sidebyside", "test/javatc", "test/faults",
-	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "test/upgrade", "datasource/xa",
-	"test/compat", "test/history", "server/sim", "script/tidy", "test/failover", "script/mutants",
+	"test/javaclient", "cmd/qiao", "server/console", "datasource/at", "test/sidebyside", "test/javatc", "test/faults",
+	"storage/sqldb", "saga", "storage/replica", "samples/shop/play", "storage/redis", "datasource/xa", "test/compat",
+	"samples/shop", "test/failover", "test/differential", "test/history", "server/gateway", "test/upgrade", "server/sim",
+	"script/tidy", "script/mutants",
 	"client/dubbo", "client/dubbomq", "client/rocketmq", "script/release", "client/naming/xds", "samples/orms", "samples/dubbo", // modules
 }
 
@@ -52,8 +50,8 @@ type tests struct {
 	count int
 }
 
-// testAll is make integration. The tests of the other modules mostly wait, so they begin at once, beside those of the root
-// module; the checks and the sequential tests only compute, and fill the gaps.
+// testAll is make integration. Tests mostly wait, so those of the core, of the rest of the root module and of the other modules
+// begin at once; the checks only compute, and fill the gaps.
 func testAll(ctx context.Context, r *report, _ []string) error {
 	modules, err := findModules()
 	if err != nil {
@@ -63,37 +61,60 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	oneByOne, packages := divide(packages)
-	race := raceDetector(r)
-	others := make(chan string, len(modules))
-	for _, m := range longestFirst(modules[1:]) {
-		others <- m
-	}
-	close(others)
-	testOthers := func(environment []string) {
-		for m := range others {
-			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: testenv.RaceFlags(m, race), environment: environment})
-		}
-	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	ready := make(chan []string, 1)
-	defer close(ready)
-	running.Go(func() {
-		check(ctx, r, modules)
-		if environment, ok := <-ready; ok {
-			testBeside(ctx, r, tests{module: ".", packages: oneByOne, environment: environment})
-			testOthers(environment)
-		}
-	})
+	running.Go(func() { check(ctx, r, modules) })
 	environment, err := prepare(ctx, r, startServers)
 	if err != nil {
 		return err
 	}
-	ready <- environment
-	running.Go(func() { testOthers(environment) })
-	testRoot(ctx, r, tests{module: ".", packages: packages, flags: race, environment: environment})
-	testOthers(environment)
+	others := make(chan string, len(modules))
+	for _, m := range longestFirst(slices.Clone(modules[1:])) {
+		others <- m
+	}
+	close(others)
+	testOthers := func() {
+		for m := range others {
+			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, environment: environment})
+		}
+	}
+	running.Go(testOthers)
+	rest, core := divideCore(packages)
+	for _, t := range []tests{
+		{module: ".", packages: core, flags: raceDetector(r), environment: environment},
+		{module: ".", packages: rest, environment: environment},
+	} {
+		running.Go(func() {
+			testRoot(ctx, r, t, 1)
+			testOthers()
+		})
+	}
+	r.notRun("NOT RUN: the race detector in the other modules and in " + strings.Join(peripheral, ", ") + ": make race runs it")
+	return nil
+}
+
+// testRaces is make race: the tests of all concurrent packages with the race detector, for which each library is compiled again.
+func testRaces(ctx context.Context, r *report, _ []string) error {
+	modules, err := findModules()
+	if err != nil {
+		return err
+	}
+	packages, err := list(ctx, "./...")
+	if err != nil {
+		return err
+	}
+	environment, err := prepare(ctx, r, startServers)
+	if err != nil {
+		return err
+	}
+	race := []string{"-race"}
+	_, concurrent := divide(packages)
+	testRoot(ctx, r, tests{module: ".", packages: concurrent, flags: race, environment: environment, count: 1}, 2)
+	for _, m := range modules[1:] {
+		if flags := testenv.RaceFlags(m, race); flags != nil {
+			testBeside(ctx, r, tests{module: m, packages: []string{"./..."}, flags: flags, environment: environment, count: 1})
+		}
+	}
 	return nil
 }
 
@@ -186,27 +207,6 @@ func copyOf(program, name string) (path string, err error) {
 	return path, errors.Join(os.WriteFile(partial, content, 0o755), os.Rename(partial, path))
 }
 
-// raceDetector is the flag of the race detector, where it can work.
-func raceDetector(r *report) []string {
-	compiler, err := exec.Command("go", "env", "CC").Output()
-	if err == nil && runtime.GOOS == "linux" {
-		name, _, _ := strings.Cut(strings.TrimSpace(string(compiler)), " ")
-		if _, err = exec.LookPath(name); err == nil {
-			return []string{"-race"}
-		}
-	}
-	r.notRun("NOT RUN: the race detector: it needs Linux and a C compiler (apt-get install gcc libc6-dev)")
-	return nil
-}
-
-// withLibraries adds to the flag of the race detector, if it is there, which libraries go without.
-func withLibraries(flags []string) []string {
-	if slices.Contains(flags, "-race") {
-		return slices.Concat(flags, testenv.Unwatched)
-	}
-	return flags
-}
-
 // list returns the lines of go list, which are import paths of packages unless args say
 // otherwise.
 func list(ctx context.Context, args ...string) (packages []string, err error) {
@@ -217,33 +217,6 @@ func list(ctx context.Context, args ...string) (packages []string, err error) {
 		err = fmt.Errorf("%s: %w\n%s", cmd, err, ended.Stderr)
 	}
 	return strings.FieldsFunc(string(text), func(c rune) bool { return c == '\n' }), err
-}
-
-// sequential reports whether a package and its tests start no goroutine, so that the race
-// detector has nothing to find there and only makes them several times slower. What is not
-// here starts none if its package is pure.
-var sequential = map[string]bool{
-	"test/history":                false, // its tests run transactions at the same time
-	"datasource/internal/counter": false, // likewise
-	"script/tidy":                 true, "protocol/codectest": true, "protocol/wiretext": true, "server/sim": true,
-	"storage/quorum": true, "storage/journal": true,
-}
-
-// divide separates the sequential packages from those for the race detector.
-func divide(packages []string) (without, with []string) {
-	alone := map[string]bool{}
-	for _, row := range tidy.Packages() {
-		alone[row.Path] = row.Pure
-	}
-	maps.Copy(alone, sequential)
-	for _, pkg := range packages {
-		if alone[shortName(pkg)] {
-			without = append(without, pkg)
-		} else {
-			with = append(with, pkg)
-		}
-	}
-	return without, with
 }
 
 func longestFirst(packages []string) []string {
@@ -282,7 +255,8 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	compiling := r.begin("go test in " + t.module)
+	name := strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{"in", t.module}), " ")
+	compiling := r.begin(name)
 	defer compiling()
 	began := time.Now()
 	told, err := t.read(r, events)
@@ -292,7 +266,7 @@ func (t tests) follow(ctx context.Context, r *report) error {
 	if ended := cmd.Wait(); ended != nil && !told {
 		err = errors.Join(err, ended)
 	}
-	r.commandEnded(strings.Join(slices.Concat([]string{"go test"}, t.flags, []string{"in", t.module}), " "), began, cmd.ProcessState)
+	r.commandEnded(name, began, cmd.ProcessState)
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, complaints.Bytes())
 	}

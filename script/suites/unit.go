@@ -40,13 +40,13 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 		}
 		r.notRun("make integration also tests the modules " + strings.Join(left, ", "))
 	})
-	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment})
+	testRoot(ctx, r, tests{module: ".", packages: packages, environment: environment}, 2)
 	return nil
 }
 
-// testRoot runs more packages at once than there are processors, since tests mostly wait.
-func testRoot(ctx context.Context, r *report, t tests) {
+// testRoot runs a package for each processor and some extra ones at once, since tests mostly wait.
+func testRoot(ctx context.Context, r *report, t tests, extra int) {
 	t.packages = longestFirst(t.packages)
-	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+2)}
+	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+extra)}
 	t.run(ctx, r)
 }

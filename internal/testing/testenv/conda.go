@@ -64,3 +64,15 @@ func CondaPackage(t testing.TB, name, version string) string {
 	}
 	return home
 }
+
+// FetchServers installs the servers from conda-forge ahead of the tests that would otherwise wait for them.
+func FetchServers() error {
+	var failures []error
+	note := func(_ string, err error) { failures = append(failures, err) }
+	for _, version := range []string{mysqlVersion, oldestMySQLVersion, newestMySQLVersion} {
+		note(installedMySQL(version))
+	}
+	note(condaPackage("postgresql", newestPostgreSQLVersion))
+	note(valkeyServer())
+	return errors.Join(failures...)
+}

@@ -52,11 +52,15 @@ func OldestMySQL(t testing.TB) (dsn string) {
 }
 
 func prepareMySQL(version, dir string) (command []string, err error) {
-	home, err := Cached("mysql", []byte(version), func(home string) error { return fillMySQL(version, home) })
+	home, err := installedMySQL(version)
 	if err != nil {
 		return nil, err
 	}
 	return mysqld(version, home, dir), copyData(dir, home)
+}
+
+func installedMySQL(version string) (home string, err error) {
+	return Cached("mysql", []byte(version), func(home string) error { return fillMySQL(version, home) })
 }
 
 // mysqld is the command of the server in home for the data directory in dir.
@@ -68,6 +72,9 @@ func mysqld(version, home, dir string) (command []string) {
 	})
 	if version == oldestMySQLVersion {
 		return append(command, "--innodb-log-file-size=32M")
+	}
+	if !syncsCommits() {
+		command = append(command, "--innodb-log-writer-threads=OFF") // they spin
 	}
 	return append(command, "--mysqlx=0", "--innodb-redo-log-capacity=32M", "--innodb-doublewrite-pages=4")
 }

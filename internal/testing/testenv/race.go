@@ -20,7 +20,7 @@ var Unwatched = []string{
 	"-gcflags=github.com/dsnet/compress/...=-race=false",
 }
 
-// unwatchedModules are the modules whose tests run without the race detector: they start no goroutine, or only use what the
+// unwatchedModules are the modules that even make race leaves out: they start no goroutine, or only use what the
 // tests of the root module have watched, or a library that has races of its own, as RocketMQ's client, which is closed
 // without a lock.
 var unwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/seatago"}
@@ -34,7 +34,7 @@ func RaceFlags(module string, race []string) []string {
 }
 
 // BuildFlags are the flags of the race detector if this test has it, else none. A test that has Go compile packages
-// hands them on: make integration compiles everything in that form, so they are in Go's cache.
+// hands them on: make race compiles everything in that form, so they are in Go's cache.
 func BuildFlags() []string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok || !slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
