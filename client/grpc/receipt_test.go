@@ -4,15 +4,21 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 	gogrpc "google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaogrpc "github.com/qiao-tx/qiao/client/grpc"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // running is a service that runs fn for a call, and for a stream after its first message.
@@ -85,4 +91,27 @@ func TestMetadataForwardedWithoutTheInterceptor(t *testing.T) {
 		return last(metadata.NewOutgoingContext(ctx, md))
 	}), carry.Policy{})))(ctx))
 	require.Equal(t, "unverified", tx.Branches())
+}
+
+func TestARetryPolicyCannotCommitWorkTwice(t *testing.T) {
+	coordinator := servertest.Start(t)
+	bank := startGo(t, coordinator)
+	var calls atomic.Int32
+	target := serve(t, running(func(ctx context.Context) error {
+		if _, err := bank.execute(ctx, add); err != nil || calls.Add(1)%3 != 1 {
+			return err
+		}
+		return status.Error(codes.Unavailable, "after the work")
+	}), carry.Policy{})
+	call := asking(dial(t, target, append(qiaogrpc.DialOptions(), gogrpc.WithDefaultServiceConfig(`{"methodConfig": [{"name": [{}], "retryPolicy":
+		{"maxAttempts": 2, "initialBackoff": "0.001s", "maxBackoff": "0.001s", "backoffMultiplier": 1, "retryableStatusCodes": ["UNAVAILABLE"]}}]}`))...))
+	checked, err := client.Open(t.Context(), client.Config{Addresses: []string{coordinator}, ApplicationID: "checked", TM: tm.Config{Checked: true}})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, checked.Close(context.Background())) }()
+
+	require.ErrorIs(t, checked.TM().Run(t.Context(), tm.Options{Name: "repeated"}, call), tm.ErrMismatch)
+	require.NoError(t, checked.TM().Run(t.Context(), tm.Options{Name: "once"}, call))
+	require.Equal(t, 1, bank.balance(t))
+	require.NoError(t, bank.app.TM().Run(t.Context(), tm.Options{Name: "repeated, unchecked"}, call))
+	require.Equal(t, 3, bank.balance(t))
 }

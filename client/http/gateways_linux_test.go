@@ -15,8 +15,10 @@ import (
 
 	"github.com/qiao-tx/qiao/client/carry"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // behind is a service behind a gateway.
@@ -32,11 +34,12 @@ func serveBehind(t *testing.T) *behind {
 	b := &behind{t: t}
 	service := httptest.NewServer(qiaohttp.Middleware(nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		b.calls.Add(1)
+		assert.Equal(t, xid.FromContext(r.Context()), r.Header.Get(xid.Key))
 		b.seen.Store(xid.FromContext(r.Context()) + " " + xid.BranchType(r.Context()))
 		if r.URL.Path == "/fail" {
 			panic(nethttp.ErrAbortHandler)
 		}
-	}), carry.Policy{}))
+	}), carry.Policy{JoinWithoutXID: true}))
 	t.Cleanup(service.Close)
 	b.address = strings.TrimPrefix(service.URL, "http://")
 	return b
@@ -103,4 +106,20 @@ func TestThroughEnvoy(t *testing.T) {
 	require.Contains(t, blocks[0], routes)
 	edge := strings.Replace(blocks[0], routes, routes+strings.Repeat(" ", 18)+blocks[1], 1)
 	b.carries(testenv.Envoy(t, blocks[0], b.address), testenv.Envoy(t, edge, b.address), 503)
+}
+
+// With its defaults nginx drops TX_XID, and repeats a PUT whose connection breaks.
+func TestThroughNginxWithItsDefaults(t *testing.T) {
+	type fn = carrytest.Func
+	through := func(t *testing.T, h nethttp.Handler, join bool) fn {
+		server := "server " + strings.TrimPrefix(listen(t, qiaohttp.Middleware(h, carry.Policy{JoinWithoutXID: join})), "http://") + ";"
+		return put(ours, "http://"+testenv.Nginx(t, "upstream s {"+server+server+"} server { listen 8080; location / { proxy_pass http://s; } }"))
+	}
+	for name, s := range map[string]scenario{
+		"lost":     {1, "lost-xid", "underscores_in_headers", func(t *testing.T, add fn) fn { return through(t, handle(add, "ok"), false) }},
+		"joined":   {1, "", "", func(t *testing.T, add fn) fn { return through(t, handle(add, strings.Repeat("x", 2<<20)), true) }},
+		"repeated": {2, "orphan-branch", tm.ErrMismatch.Error(), func(t *testing.T, add fn) fn { return through(t, losingFirstReply(add), true) }},
+	} {
+		t.Run(name, func(t *testing.T) { s.run(t, "AT") })
+	}
 }

@@ -3,6 +3,7 @@
 package dubbojava
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,6 +31,20 @@ func (w *world) testPlain(t *testing.T, by string) {
 			}
 		}
 	}
+}
+
+// testMiddle: a checked transaction commits through Java, which calls Go twice inside of it and once while it is suspended.
+func (w *world) testMiddle(t *testing.T) {
+	const owner = "owner98"
+	for in := range javaPorts {
+		for out := range goPorts {
+			require.NoError(t, w.app.TM().Run(t.Context(), tm.Options{Name: "relay", Timeout: patience}, func(ctx context.Context) error {
+				_, err := w.call(ctx, in, bankInterface, "relay", address(out, goPorts), owner, int64(amount))
+				return errors.Join(err, one(w.home.ExecContext(ctx, "UPDATE account SET money = money - ? WHERE owner = ?", 2*amount, owner)))
+			}), "%s, then %s", in, out)
+		}
+	}
+	assert.Equal(t, "1080 0", w.account(t, "go", owner))
 }
 
 // testOdd: what a Java consumer attaches that is no XID of ours is refused, and

@@ -85,6 +85,7 @@ func TestDubboJava(t *testing.T) {
 		t.Run("begun by "+by, func(t *testing.T) { w.testPlain(t, by) })
 	}
 	t.Run("odd attachments", w.testOdd)
+	t.Run("Java in the middle", w.testMiddle)
 	t.Run("generic calls", w.testGeneric)
 	// Before the kills: dubbo-go's calls fail as long as its pool has dead sessions.
 	t.Run("outside of a transaction", w.testOutside)
@@ -112,7 +113,7 @@ func newWorld(t *testing.T) *world {
 	}
 	w.java = javapeer.Launch(t, w.program)
 	var err error
-	w.app, err = client.Open(t.Context(), client.Config{Addresses: []string{w.tc.Address()}, ApplicationID: "dubbo-go-consumer"})
+	w.app, err = client.Open(t.Context(), client.Config{Addresses: []string{w.tc.Address()}, ApplicationID: "dubbo-go-consumer", TM: tm.Config{Checked: true}})
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, w.app.Close(context.Background())) })
 	w.home, err = open(t.Context(), w.app, dsns["home"])

@@ -1,0 +1,162 @@
+package http_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	nethttp "net/http"
+	"regexp"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	_ "modernc.org/sqlite"
+
+	"github.com/qiao-tx/qiao/client"
+	qiaohttp "github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/rm/tcc"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// ledger is an application whose one operation adds an entry.
+type ledger struct {
+	app     *client.Client
+	add     carrytest.Func
+	entries func() int64
+	hazard  atomic.Value // the kind that was logged last
+}
+
+var loggedKind = regexp.MustCompile(`kind=(\S+)`)
+
+func (l *ledger) Write(line []byte) (int, error) {
+	if m := loggedKind.FindSubmatch(line); m != nil {
+		l.hazard.Store(string(m[1]))
+	}
+	return len(line), nil
+}
+
+func openLedger(t *testing.T, mode string, checked bool) *ledger {
+	l := new(ledger)
+	l.hazard.Store("")
+	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)}
+	if mode == "XA" {
+		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
+	}
+	var err error
+	l.app, err = client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "ledger",
+		TM: tm.Config{Checked: checked}, Logger: slog.New(slog.NewTextHandler(l, nil))})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, l.app.Close(context.Background())) })
+	var n atomic.Int64
+	if mode == "TCC" {
+		by := func(d int64) func(context.Context, struct{}) error {
+			return func(context.Context, struct{}) error { n.Add(d); return nil }
+		}
+		action, err := tcc.Register(t.Context(), l.app.RM(), tcc.Action[struct{}]{Name: "add", Try: by(1), Confirm: by(0), Cancel: by(-1)})
+		require.NoError(t, err)
+		l.add, l.entries = func(ctx context.Context) error { return action.Try(ctx, struct{}{}) }, n.Load
+		return l
+	}
+	plain, err := sql.Open(cfg.Driver, cfg.DSN)
+	require.NoError(t, err)
+	_, err = plain.Exec("CREATE TABLE entry (id BIGINT NOT NULL PRIMARY KEY)")
+	require.NoError(t, err)
+	if mode == "AT" {
+		require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.SQLite))
+	}
+	db, err := datasource.Open(t.Context(), l.app.RM(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, errors.Join(db.Close(), plain.Close())) })
+	l.add = func(ctx context.Context) error {
+		_, err := db.ExecContext(ctx, "INSERT INTO entry VALUES (?)", n.Add(1))
+		return err
+	}
+	l.entries = func() (count int64) {
+		assert.NoError(t, plain.QueryRow("SELECT COUNT(*) FROM entry").Scan(&count))
+		return count
+	}
+	return l
+}
+
+// scenario is a flow that commits so many entries. If it has a hazard and is checked, it fails and leaves none.
+type scenario struct {
+	entries         int64
+	hazard, refusal string
+	flow            func(t *testing.T, add carrytest.Func) carrytest.Func
+}
+
+func (s scenario) run(t *testing.T, mode string) {
+	for _, checked := range []bool{false, true} {
+		t.Run(fmt.Sprint(mode, " checked=", checked), func(t *testing.T) {
+			l, want := openLedger(t, mode, checked), s.entries
+			err := l.app.TM().Run(t.Context(), tm.Options{Name: "flow"}, s.flow(t, l.add))
+			if checked && s.hazard != "" {
+				require.ErrorContains(t, err, s.refusal)
+				want = 0
+			} else {
+				require.NoError(t, err)
+			}
+			assert.Equal(t, s.hazard, l.hazard.Load())
+			require.Eventually(t, func() bool { return l.entries() == want }, time.Minute, time.Millisecond)
+		})
+	}
+}
+
+// losingFirstReply breaks the connection after the first run of fn.
+func losingFirstReply(fn carrytest.Func) nethttp.HandlerFunc {
+	var lost atomic.Bool
+	return handle(func(ctx context.Context) error {
+		err := fn(ctx)
+		if !lost.Swap(true) {
+			panic(nethttp.ErrAbortHandler)
+		}
+		return err
+	}, "ok")
+}
+
+func TestCheckedTransactions(t *testing.T) {
+	type fn = carrytest.Func
+	service := func(t *testing.T, f fn) string { return listen(t, joined(handle(f, "ok"))) }
+	threeHops := func(last nethttp.RoundTripper) func(*testing.T, fn) fn {
+		return func(t *testing.T, add fn) fn {
+			return put(ours, service(t, put(ours, service(t, put(last, service(t, add))))))
+		}
+	}
+	const orphan = "orphan-branch"
+	mismatch := tm.ErrMismatch.Error()
+	for name, s := range map[string]scenario{
+		"three hops":         {1, "", "", threeHops(ours)},
+		"third hop repeated": {2, orphan, mismatch, threeHops(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)})},
+		"lost reply and fallback": {2, orphan, mismatch, func(t *testing.T, add fn) fn {
+			call := put(ours, listen(t, joined(losingFirstReply(add))))
+			return func(ctx context.Context) error {
+				assert.Error(t, call(ctx))
+				return add(ctx)
+			}
+		}},
+		"middle without receipts": {1, "", "", func(t *testing.T, add fn) fn { return put(ours, listen(t, forwardTo(service(t, add)))) }},
+		"202 without work": {0, "late-write", "tm.Go", func(t *testing.T, _ fn) fn {
+			return put(ours, listen(t, joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(202) })))
+		}},
+		"202 with tm.Go": {1, "", "", func(t *testing.T, add fn) fn {
+			return put(ours, listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+				w.WriteHeader(202)
+				assert.NoError(t, tm.Go(r.Context(), add))
+			})))
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			for _, mode := range []string{"AT", "XA", "TCC"} {
+				s.run(t, mode)
+			}
+		})
+	}
+}
