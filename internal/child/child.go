@@ -38,6 +38,8 @@ type Process struct {
 	Log string
 	// Signal ends the program. Nil: it ends by itself when its standard input does.
 	Signal os.Signal
+	// Group gives the program a process group on Linux, so that Kill also ends its workers.
+	Group bool
 	// StartTimeout ends the wait for a program that never gets ready. Zero: three minutes.
 	StartTimeout time.Duration
 
@@ -82,6 +84,9 @@ func (p *Process) Launch() error {
 	p.cmd.Dir = p.Dir
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	p.cmd.SysProcAttr = dieWithParent()
+	if p.Group {
+		newGroup(p.cmd)
+	}
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		return err
 	}
@@ -138,6 +143,9 @@ func (p *Process) answers(ctx context.Context) bool {
 
 // Kill ends the process as a crash would: it cannot notice.
 func (p *Process) Kill() error {
+	if p.Group && !p.Ended() {
+		killGroup(p.PID())
+	}
 	if err := p.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}

@@ -22,7 +22,7 @@ func newPolyglotCommand() *cobra.Command {
 last two join the transactions over HTTP (docs/http.md). While customers order, each
 service and the coordinator are killed once. Then the books are checked.
 
-It needs Go, Python, Node.js and npm.`,
+It needs Go, Python, pip, Node.js and npm.`,
 		Example: "  go run ./samples/shop polyglot --orders 5000",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 || crowd.Orders < 1 || crowd.Orders > 1_000_000 {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -46,9 +47,11 @@ func checkPython(t *testing.T) {
 	const requirements = "python/requirements-dev.txt"
 	pinned, err := os.ReadFile(requirements)
 	require.NoError(t, err)
+	included, err := os.ReadFile("python/requirements.txt")
+	require.NoError(t, err)
 	version, err := exec.Command("python3", "--version").Output()
 	require.NoError(t, err)
-	tools, err := testenv.Cached("shop-python", append(pinned, version...), func(dir string) error {
+	tools, err := testenv.Cached("shop-python", slices.Concat(pinned, included, version), func(dir string) error {
 		install := exec.Command("python3", "-m", "pip", "install", "--quiet", "--no-compile", "--target", dir, "-r", requirements)
 		install.Stderr = t.Output()
 		return install.Run()

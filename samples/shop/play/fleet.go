@@ -74,10 +74,13 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 		}
 	}
 	for _, name := range service.Names {
-		f.services[name] = &child.Process{
-			Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout,
-			Command: serviceCommand(cfg, name, dir, through[name], d, at),
+		p := &child.Process{Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
+		if command := cfg.Programs.OverHTTP[name]; command != nil {
+			setOverHTTP(p, command, dir, through[name])
+		} else {
+			p.Command = serviceCommand(cfg, name, through[name], d, at)
 		}
+		f.services[name] = p
 	}
 	if err := f.startTogether(ctx, "stock", "account", "points"); err != nil {
 		return f, err
@@ -87,12 +90,7 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 }
 
 // serviceCommand returns the command line of a service. at has the addresses of all.
-func serviceCommand(cfg Config, name, dir, coordinator string, d *databases, at map[string]string) []string {
-	common := []string{"--coordinator", coordinator, "--listen", at[name]}
-	if program := cfg.Programs.OverHTTP[name]; program != nil {
-		return slices.Concat(program, common,
-			[]string{"--database", filepath.Join(dir, name+".db"), "--secret-file", filepath.Join(dir, secretFile)})
-	}
+func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[string]string) []string {
 	program, dsn := cfg.Programs.Go, d.forGo[name]
 	if cfg.overDubbo() {
 		program = cfg.Programs.GoOverDubbo
@@ -100,7 +98,8 @@ func serviceCommand(cfg Config, name, dir, coordinator string, d *databases, at 
 	if cfg.language(name) == "java" {
 		program, dsn = cfg.Programs.Java, d.forJava[name]
 	}
-	return slices.Concat(program, common, []string{
+	return slices.Concat(program, []string{
+		"--coordinator", coordinator, "--listen", at[name],
 		"--service", name, "--rpc", cfg.RPC, "--mode", string(cfg.Mode), "--dsn", dsn,
 		"--stock", at["stock"], "--account", at["account"], "--points", at["points"],
 	})

@@ -3,10 +3,15 @@ package play
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
+	"syscall"
+
+	"github.com/qiao-tx/qiao/internal/child"
 )
 
 // BuildPolyglot adds to p the account service in Python and the points service in TypeScript. They join transactions
@@ -14,7 +19,7 @@ import (
 func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	for _, tool := range []string{"python3", "node", "npm"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			return p, fmt.Errorf("this needs Python 3.10 and Node.js 18, or later: %w (apt-get install python3 npm)", err)
+			return p, fmt.Errorf("this needs Python 3.10 and Node.js 18, or later: %w (apt-get install python3-pip npm)", err)
 		}
 	}
 	root, err := findRoot(ctx)
@@ -25,11 +30,50 @@ func BuildPolyglot(ctx context.Context, p Programs) (Programs, error) {
 	if err := run(ctx, typescript, "npm", "install", "--no-save"); err != nil {
 		return p, err
 	}
+	python := filepath.Join(root, "samples", "shop", "python")
+	packages, err := installPython(ctx, filepath.Join(python, "requirements.txt"), filepath.Join(root, ".cache"))
+	if err != nil {
+		return p, err
+	}
 	p.OverHTTP = map[string][]string{
-		"account": {"python3", "-B", filepath.Join(root, "samples", "shop", "python", "account.py")},
-		"points":  {"node", filepath.Join(typescript, "dist", "points.js")},
+		"account": {
+			"env", "PYTHONPATH=" + packages, "XDG_RUNTIME_DIR={dir}", // where gunicorn puts its control socket
+			"LISTEN={listen}", "COORDINATOR={coordinator}", "DATABASE={database}", "SECRET_FILE={secret}",
+			"python3", "-B", "-m", "gunicorn", "--chdir", python, "--bind", "{listen}", "account:create_app()",
+		},
+		"points": {
+			"node", filepath.Join(typescript, "dist", "points.js"),
+			"--listen", "{listen}", "--coordinator", "{coordinator}", "--database", "{database}", "--secret-file", "{secret}",
+		},
 	}
 	return p, run(ctx, typescript, "node", "node_modules/typescript/bin/tsc")
+}
+
+// installPython installs the packages of a requirements file below cache, once, and returns their directory.
+func installPython(ctx context.Context, requirements, cache string) (string, error) {
+	pinned, err := os.ReadFile(requirements)
+	if err != nil {
+		return "", err
+	}
+	dir := filepath.Join(cache, fmt.Sprintf("samples-shop-python-%.6x", sha256.Sum256(pinned)))
+	complete := filepath.Join(dir, "complete")
+	if _, err := os.Stat(complete); err == nil {
+		return dir, nil
+	}
+	if err := run(ctx, "", "python3", "-m", "pip", "install", "--upgrade", "--target", dir, "-r", requirements); err != nil {
+		return "", err
+	}
+	return dir, os.WriteFile(complete, nil, 0o600)
+}
+
+// setOverHTTP has a service run a command of Programs.OverHTTP.
+func setOverHTTP(p *child.Process, command []string, dir, coordinator string) {
+	values := strings.NewReplacer("{listen}", p.Address, "{coordinator}", coordinator, "{dir}", dir,
+		"{database}", filepath.Join(dir, p.Name+".db"), "{secret}", filepath.Join(dir, secretFile))
+	for _, word := range command {
+		p.Command = append(p.Command, values.Replace(word))
+	}
+	p.Signal, p.Group = syscall.SIGTERM, true // gunicorn ignores its input, and forks a worker
 }
 
 const secretFile = "secret"

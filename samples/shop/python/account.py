@@ -1,18 +1,20 @@
-"""The shop's account service. It joins its caller's transaction over HTTP, with the standard library alone."""
+"""The shop's account service, on Flask. It joins its caller's transaction over HTTP.
 
-import argparse
+Run it with: gunicorn --bind "$LISTEN" 'account:create_app()'
+"""
+
 import json
+import os
 import sqlite3
-import sys
-import threading
 import time
 from contextlib import closing
 from dataclasses import dataclass
 from http.client import HTTPConnection, HTTPException
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import TypedDict
 from urllib.parse import quote
+
+from flask import Flask, request
 
 import fence
 
@@ -38,7 +40,6 @@ class Account:
     listen: str
     coordinator: str
     database: str
-    secret: str
 
     def enlist(self, xid: str, debit: Debit) -> str:
         """Add a branch to the transaction, and return its id."""
@@ -73,57 +74,33 @@ class Account:
                 raise fence.RefusedError("no money" if op == "try" else "the account is gone")
 
 
-class Server(ThreadingHTTPServer):
-    request_queue_size = 256
-    account: Account
+def create_app() -> Flask:
+    """Configure the service from the environment. LISTEN is the host:port at which the coordinator reaches it."""
+    secret = Path(os.environ["SECRET_FILE"]).read_text().split()[0]
+    account = Account(os.environ["LISTEN"], os.environ["COORDINATOR"], os.environ["DATABASE"])
+    app = Flask(__name__)
+    app.config["MAX_CONTENT_LENGTH"] = MAX_BODY
 
+    @app.post("/debit")
+    def debit() -> tuple[str, int]:
+        # gunicorn drops TX_XID, like every header with an underscore. Qiao-Call begins with the XID.
+        xid, *parameters = request.headers.get("Qiao-Call", "").split(";")
+        if not xid or "type=SETTLES" in parameters:  # that marks a call from phase two
+            return "a debit needs a global transaction: send its XID in the header Qiao-Call", 400
+        body = request.get_json(force=True)
+        account.run("try", xid, account.enlist(xid, body), body)
+        return "", 200
 
-class Handler(BaseHTTPRequestHandler):
-    server: Server
+    @app.post("/tcc")
+    def phase_two() -> tuple[str, int]:
+        headers, target = request.headers, request.full_path.removesuffix("?")
+        if not fence.is_signed(secret, headers.get, target, request.get_data()):
+            return "the signature is wrong or too old", 401
+        account.run(headers["Qiao-Op"], headers["Qiao-Xid"], headers["Qiao-Branch"], request.get_json())
+        return "", 200
 
-    def do_POST(self) -> None:
-        try:
-            status, text = self.route(), ""
-        except fence.RefusedError as error:
-            status, text = 409, str(error)
-        except (RuntimeError, ValueError, KeyError, sqlite3.Error) as error:
-            status, text = 500, str(error)
-        self.send_response(status)
-        self.end_headers()
-        self.wfile.write(text.encode())
+    @app.errorhandler(fence.RefusedError)
+    def refuse(error: fence.RefusedError) -> tuple[str, int]:
+        return str(error), 409
 
-    def route(self) -> int:
-        account, headers = self.server.account, self.headers
-        length = int(headers.get("Content-Length", 0))
-        if not 0 <= length <= MAX_BODY:
-            return 413
-        body = self.rfile.read(length)
-        if self.path == "/debit":
-            xid, debit = headers["TX_XID"], json.loads(body)
-            if not xid:
-                return 400
-            account.run("try", xid, account.enlist(xid, debit), debit)
-        elif self.path != "/tcc":
-            return 404
-        elif fence.is_signed(account.secret, headers.get, self.path, body):
-            account.run(headers["Qiao-Op"], headers["Qiao-Xid"], headers["Qiao-Branch"], json.loads(body))
-        else:
-            return 401
-        return 200
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    for flag in ("--listen", "--coordinator", "--database", "--secret-file"):
-        parser.add_argument(flag, required=True)
-    flags = parser.parse_args()
-    host, port = flags.listen.rsplit(":", 1)
-    server = Server((host, int(port)), Handler)
-    secret = Path(flags.secret_file).read_text().split()[0]
-    server.account = Account(flags.listen, flags.coordinator, flags.database, secret)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    sys.stdin.read()  # the shop holds the other end, so this process ends with it
-
-
-if __name__ == "__main__":
-    main()
+    return app

@@ -1,0 +1,10 @@
+package child
+
+import (
+	"os/exec"
+	"syscall"
+)
+
+func newGroup(cmd *exec.Cmd) { cmd.SysProcAttr.Setpgid = true }
+
+func killGroup(leader int) { _ = syscall.Kill(-leader, syscall.SIGKILL) } // fails only if all have ended
