@@ -24,7 +24,10 @@ func Example() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -40,7 +43,7 @@ func Example() {
 		if err := createTables(ctx, dsn, schema); err != nil {
 			log.Fatal(err)
 		}
-		db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
+		db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -25,7 +25,10 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -50,7 +53,7 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
 	if err != nil {
 		log.Fatal(err)
 	}

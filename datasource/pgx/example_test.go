@@ -15,12 +15,15 @@ import (
 
 func ExampleOpen() {
 	ctx := context.Background()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close(ctx)
-	pool, err := qiaopgx.Open(ctx, c.RM(), datasource.Config{DSN: os.Getenv("DATABASE_URL")})
+	pool, err := qiaopgx.Open(ctx, c.RM(), datasource.Config{DSN: os.Getenv("DATABASE_URL"), Strict: datasource.StrictRefuse})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -28,7 +28,10 @@ func ExampleRegister() {
 		log.Fatal(err)
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

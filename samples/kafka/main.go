@@ -19,6 +19,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 type options struct {
@@ -68,7 +69,10 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := client.Open(ctx, client.Config{Addresses: []string{o.coordinator}, ApplicationID: "orders"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{o.coordinator}, ApplicationID: "orders",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: *dsn})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: *dsn, Strict: datasource.StrictRefuse})
 	if err != nil {
 		log.Fatal(err)
 	}

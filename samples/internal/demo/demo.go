@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // Price is what one item costs.
@@ -87,7 +88,10 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 
 // Open connects to the coordinator, and fills three empty databases: there are 100 lamps, ann has 1000, carl nothing.
 func Open(ctx context.Context, coordinator, driver string, dsn func(name string) string) (*Env, error) {
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{coordinator}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -26,7 +26,10 @@ func main() {
 
 // run sells a few things. The databases are files in the directory.
 func run(ctx context.Context, coordinator, dir string) error {
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop"})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{coordinator}, ApplicationID: "shop",
+		TM: tm.Config{Checked: true},
+	})
 	if err != nil {
 		return err
 	}
@@ -61,7 +64,7 @@ func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) 
 	if err := createUndoTable(ctx, dsn); err != nil {
 		return nil, err
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
 	if err != nil {
 		return nil, err
 	}
@@ -86,10 +89,11 @@ type shop struct {
 
 // prepare creates the tables, and rows to begin with.
 func (s *shop) prepare(ctx context.Context) error {
-	if err := s.orders.migrate(); err != nil {
+	ctx = datasource.AllowLocal(ctx) // these writes belong to no global transaction
+	if err := s.orders.migrate(ctx); err != nil {
 		return err
 	}
-	if err := s.stock.migrate(); err != nil {
+	if err := s.stock.migrate(ctx); err != nil {
 		return err
 	}
 	if err := s.orders.deposit(ctx, "ann", 100_00); err != nil {

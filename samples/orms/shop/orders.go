@@ -46,8 +46,8 @@ var errNoMoney = errors.New("the account does not have enough money")
 // orderService owns the database of orders and accounts.
 type orderService struct{ db *gorm.DB }
 
-func (s orderService) migrate() error {
-	return s.db.AutoMigrate(&Order{}, &Item{}, &Payment{}, &Account{})
+func (s orderService) migrate(ctx context.Context) error {
+	return s.db.WithContext(ctx).AutoMigrate(&Order{}, &Item{}, &Payment{}, &Account{})
 }
 
 // deposit creates the account or adds to it.

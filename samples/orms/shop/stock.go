@@ -30,7 +30,9 @@ var errSoldOut = errors.New("sold out")
 // stockService owns the database of products.
 type stockService struct{ db *gorm.DB }
 
-func (s stockService) migrate() error { return s.db.AutoMigrate(&Product{}, &Movement{}) }
+func (s stockService) migrate(ctx context.Context) error {
+	return s.db.WithContext(ctx).AutoMigrate(&Product{}, &Movement{})
+}
 
 // take removes products from the stock and returns what they cost.
 func (s stockService) take(ctx context.Context, code string, quantity int) (item Item, err error) {

@@ -29,6 +29,7 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	flags.StringVar(&cfg.Peers.Stock, "stock", "", "the stock service's host:port")
 	flags.StringVar(&cfg.Peers.Account, "account", "", "the account service's host:port")
 	flags.StringVar(&cfg.Peers.Points, "points", "", "the points service's host:port")
+	flags.BoolVar(&cfg.Unchecked, "unchecked", false, "begin unchecked transactions, as Seata's coordinator requires")
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("%w: %w", ErrUsage, err)
 	}

@@ -26,7 +26,12 @@ type orderService struct {
 // place is the whole business: four changes in four databases, of which this
 // service sees only its own. An error at any step undoes those before it.
 func (s *orderService) place(ctx context.Context, o Order) error {
-	return s.tm.Run(ctx, tm.Options{Name: "place-order", Timeout: orderTimeout}, func(ctx context.Context) error {
+	options := tm.Options{
+		Name: "place-order", Timeout: orderTimeout,
+		// If a proxy has repeated a call, the checked transaction rolls back, and the order is tried again.
+		Retries: 3, RetryFor: []tm.ErrorRule{tm.Is(tm.ErrMismatch)},
+	}
+	return s.tm.Run(ctx, options, func(ctx context.Context) error {
 		if err := s.write(ctx, o); err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // Names are the services.
@@ -29,6 +30,8 @@ type Config struct {
 	Open OpenDatabase
 	// Peers are where the order service finds the others.
 	Peers Addresses
+	// Unchecked turns tm.Config.Checked off, as Seata's coordinator and older ones of Qiao require.
+	Unchecked bool
 }
 
 // shutdownTimeout bounds the wait for requests and orders under way.
@@ -43,6 +46,7 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 	c, err := client.Open(ctx, client.Config{
 		Addresses:     strings.Split(cfg.Coordinator, ","),
 		ApplicationID: "shop-" + cfg.Name,
+		TM:            tm.Config{Checked: !cfg.Unchecked},
 	})
 	if err != nil {
 		return err
