@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -59,6 +59,9 @@ shop: ## a shop in Go and Java and the path of each transaction; SHOP='--rpc grp
 
 shops: ## the shop in every mix of transport, mode and languages (needs Maven)
 	go test -count=1 -timeout 60m -v ./samples/shop/play -every
+
+retries: ## the shop behind an nginx that repeats calls, with lost replies and kills: checked, unchecked and without faults (needs nginx and MariaDB)
+	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 2000 -modes at,tcc,xa
 
 test: ## the tests that need Go alone
 	@script/test test

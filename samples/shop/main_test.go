@@ -45,6 +45,10 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+	if len(os.Args) > 1 && os.Args[1] == retryingService {
+		runRetryingService(os.Args[2:])
+		return
+	}
 	os.Exit(m.Run())
 }
 

@@ -36,6 +36,8 @@ type Config struct {
 
 	// coordinators are servers that run already; none: the shop starts one.
 	coordinators []string
+	// via is Crowd.Via.
+	via func(address string) string
 }
 
 // Check returns an error that names the flag, what is wrong and the remedy.

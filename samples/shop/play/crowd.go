@@ -35,6 +35,13 @@ type Crowd struct {
 	Opened func()
 	// Until, when it is closed, ends the ordering before all orders are placed.
 	Until <-chan struct{}
+	// NoKill leaves all processes alive.
+	NoKill bool
+	// Via, if set, returns the address of a proxy through which the order service calls the service at address.
+	Via func(address string) string
+	// Inspect, if set, is called before the crowd's own coordinator is killed, and at the end. It gets that
+	// coordinator's address, and the directory with the logs of all processes.
+	Inspect func(coordinator, dir string)
 	// Programs run the coordinator and the services in Go.
 	Programs Programs
 	// Out receives progress and result.
@@ -63,7 +70,7 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 	c.say("making four databases, starting four services and, if there is none, a coordinator")
 	first := marketOf(cfg.Orders)
 	c.shop, err = openShop(ctx, Config{
-		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators,
+		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators, via: cfg.Via,
 	}, first, nil)
 	if err != nil {
 		return err
@@ -79,7 +86,7 @@ type crowd struct {
 	began     time.Time
 	customers *http.Client
 	next      atomic.Int64
-	timedOut  int64 // transactions, counted by a coordinator that was killed
+	timedOut  int64 // transactions, over all runs of the coordinator
 
 	mu      sync.Mutex     // guards what follows: many tell what happens
 	answers []string       // by order number; each is written once
@@ -129,11 +136,10 @@ func (c *crowd) run(ctx context.Context, first goods) error {
 	if err != nil {
 		return err
 	}
-	values, err := c.metrics(ctx)
-	if err != nil {
+	if err := c.inspect(ctx); err != nil {
 		return err
 	}
-	c.printAccount(b, c.timedOut+timedOut(values))
+	c.printAccount(b, c.timedOut)
 	if len(b.Differences) > 0 {
 		return ErrInconsistent
 	}
@@ -218,7 +224,7 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 		percent int
 		victim  string
 	}{{15, "stock"}, {35, coordinator}, {50, "account"}, {65, "points"}, {80, "order"}} {
-		if act.victim == coordinator && c.fleet.coordinator == nil {
+		if c.cfg.NoKill || act.victim == coordinator && c.fleet.coordinator == nil {
 			continue
 		}
 		for c.answered() < act.percent*c.cfg.Orders/100 {
@@ -238,15 +244,23 @@ func (c *crowd) sabotage(ctx context.Context, done <-chan struct{}) error {
 	return nil
 }
 
+// inspect reads what the coordinator forgets when it ends.
+func (c *crowd) inspect(ctx context.Context) error {
+	if c.cfg.Inspect != nil && c.fleet.coordinator != nil {
+		c.cfg.Inspect(c.fleet.coordinator.Address, c.dir)
+	}
+	values, err := c.metrics(ctx)
+	c.timedOut += timedOut(values)
+	return err
+}
+
 func (c *crowd) crash(ctx context.Context, name string) error {
 	victim := c.fleet.services[name]
 	if name == coordinator {
 		victim = c.fleet.coordinator
-		values, err := c.metrics(ctx)
-		if err != nil {
+		if err := c.inspect(ctx); err != nil {
 			return err
 		}
-		c.timedOut += timedOut(values)
 	}
 	if err := victim.Kill(); err != nil {
 		return fmt.Errorf("kill -9 %s: %w", name, err)

@@ -98,11 +98,18 @@ func serviceCommand(cfg Config, name, coordinator string, d *databases, at map[s
 	if cfg.language(name) == "java" {
 		program, dsn = cfg.Programs.Java, d.forJava[name]
 	}
-	return slices.Concat(program, []string{
+	command := slices.Concat(program, []string{
 		"--coordinator", coordinator, "--listen", at[name],
 		"--service", name, "--rpc", cfg.RPC, "--mode", string(cfg.Mode), "--dsn", dsn,
-		"--stock", at["stock"], "--account", at["account"], "--points", at["points"],
 	})
+	for _, peer := range []string{"stock", "account", "points"} {
+		address := at[peer]
+		if cfg.via != nil && name == "order" {
+			address = cfg.via(address)
+		}
+		command = append(command, "--"+peer, address)
+	}
+	return command
 }
 
 // startTogether starts services at the same time: a JVM takes seconds.
