@@ -16,6 +16,9 @@ var (
 
 func (r *Resource) watchServer(ctx context.Context) {
 	d := r.source.Dialect
+	if d.Capabilities().Embedded {
+		return // it has neither a server nor an address
+	}
 	r.server.Start(ctx, failover.Config{
 		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server,
 		ReadDatabaseID: func(ctx context.Context, conn *sql.Conn) string {

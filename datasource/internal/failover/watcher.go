@@ -53,9 +53,6 @@ type Watcher struct {
 
 // Start reads the server's identity. It must precede the resource's registration.
 func (w *Watcher) Start(ctx context.Context, cfg Config) {
-	if cfg.Dialect == schema.SQLite {
-		return // it has neither a server nor an address
-	}
 	w.cfg, w.database, w.announced = cfg, cfg.DatabaseID, time.Now()
 	if query := identityQuery(ctx, cfg.Pool, cfg.Dialect); query != "" {
 		if conn, err := cfg.Pool.Conn(ctx); err == nil {
