@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -121,6 +122,9 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	result, err := expect[*protocol.BranchRegisterResult](answer.Message, "register branch", rm.ErrRefused)
 	if err != nil {
 		return 0, err
+	}
+	if answer.fromSeata {
+		inflight.ScopeOf(ctx).Unmarked()
 	}
 	b.c.traces.Registered(ctx, result.BranchID)
 	return result.BranchID, nil

@@ -93,6 +93,8 @@ func (r request) messageFor(l *link) (protocol.Message, ext.Head) {
 type reply struct {
 	rpc.Response
 	inDoubt bool
+	// fromSeata: the node that answered has no extensions.
+	fromSeata bool
 }
 
 // call sends r to a suitable node, and retries as retryState.next decides until ctx or timeout ends. op names the
@@ -136,11 +138,11 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r r
 		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
 		switch v = s.next(); v {
 		case returnResponse:
-			return reply{h.answer, earlier}, nil
+			return reply{h.answer, earlier, !s.qiao}, nil
 		case reject:
-			return reply{h.answer, earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.cause())
+			return reply{Response: h.answer, inDoubt: earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.cause())
 		case giveUp:
-			return reply{h.answer, s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: h.cause()}
+			return reply{Response: h.answer, inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: h.cause()}
 		}
 		if cause == nil || ctx.Err() == nil { // else what went wrong before tells more
 			cause = h.cause()

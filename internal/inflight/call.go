@@ -82,8 +82,12 @@ func (s *Scope) Provisional() ext.Receipt {
 	if s.id == 0 {
 		return r
 	}
+	answered := make(map[string]bool, len(s.answered))
+	for _, c := range s.answered {
+		answered[c.Path] = true
+	}
 	for n := range s.calls {
-		if path := s.callPath(n + 1); !slices.ContainsFunc(s.answered, func(c *Call) bool { return c.Path == path }) {
+		if path := s.callPath(n + 1); !answered[path] {
 			r.Unverified = append(r.Unverified, path)
 		}
 	}
@@ -97,7 +101,7 @@ func (s *Scope) Provisional() ext.Receipt {
 func (s *Scope) receipt(listed bool) ext.Receipt {
 	r := ext.Receipt{Transaction: xid.ID(s.call.XID)}
 	if listed {
-		r.Scopes = append(r.Scopes, ext.Work{Scope: s.id, Branches: s.branches})
+		r.Scopes = append(r.Scopes, ext.Work{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)})
 	}
 	for _, c := range s.answered {
 		r.Scopes = append(r.Scopes, c.receipt.Scopes...)

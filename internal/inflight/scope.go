@@ -25,6 +25,7 @@ type Scope struct {
 	// marked: a request key has the scope's mark, so a branch may exist even if none is counted.
 	marked   bool
 	branches uint64
+	unmarked uint64
 	calls    uint64
 	answered []*Call
 	// later is the step that Provisional adds to the paths of further calls.
@@ -94,6 +95,16 @@ func (s *Scope) Registered() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.branches++
+	}
+}
+
+// Unmarked notes that a branch was stored without its mark, by a Java coordinator that shares Qiao's store during a
+// move. The receipt must not count that branch.
+func (s *Scope) Unmarked() {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.unmarked++
 	}
 }
 

@@ -21,6 +21,8 @@ func TestAReceiptHasTheAcceptedWork(t *testing.T) {
 	ctx, s := serve(t, "3.")
 	mark, _ := ext.ParseMark(s.Mark())
 	s.Registered()
+	s.Unmarked()
+	s.Registered()
 	accepted := ext.Work{Scope: 7, Branches: 2}
 	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}, Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"3.1.1."}})
 	NewCall(ctx).Accept(ext.Receipt{Scopes: []ext.Work{accepted}})
