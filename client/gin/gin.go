@@ -45,6 +45,10 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			return
 		}
 		c.Set(inflight.ContextKey, ctx.Value(inflight.ContextKey))
+		if !httpreply.MayWrap(ctx, c.Writer) {
+			httpreply.ServeUnwrapped(ctx, c.Writer, in, c.Next)
+			return
+		}
 		w := &writer{ResponseWriter: c.Writer, size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {

@@ -119,7 +119,7 @@ type Config = carry.Policy
 // callers reach next who may take part in transactions.
 //
 // In a transaction, the reply carries a receipt and waits for tm.Go. For that, next gets a wrapped ResponseWriter, which
-// holds a small reply back until next returns or flushes.
+// holds a small reply back until next returns or flushes. Another middleware's writer is wrapped only in a checked transaction.
 func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 	return nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) {
 		ctx, in, err := cfg.Serve(r.Context(), carry.Headers(r.Header))
@@ -130,11 +130,14 @@ func Middleware(next nethttp.Handler, cfg Config) nethttp.Handler {
 		if reflect.ValueOf(ctx).Comparable() && ctx != r.Context() { // the request's own context may be of a type on which != panics
 			r = r.WithContext(ctx)
 		}
-		if in == nil {
+		switch {
+		case in == nil:
 			next.ServeHTTP(w, r)
-			return
+		case httpreply.MayWrap(ctx, w):
+			httpreply.Serve(w, r, in, next.ServeHTTP)
+		default:
+			httpreply.ServeUnwrapped(ctx, w, in, func() { next.ServeHTTP(w, r) })
 		}
-		httpreply.Serve(w, r, in, next.ServeHTTP)
 	})
 }
 

@@ -256,3 +256,17 @@ func TestRepliesStayTheSame(t *testing.T) {
 		}
 	}
 }
+
+func TestAnUncheckedHandlerKeepsItsMiddlewaresWriter(t *testing.T) {
+	type own struct{ nethttp.ResponseWriter }
+	ctx, tx := carrytest.Begin(t, false)
+	serve := func(fn carrytest.Func) string {
+		inner := joined(func(w nethttp.ResponseWriter, r *nethttp.Request) { handle(fn, "ok")(w.(*own), r) })
+		return listen(t, nethttp.HandlerFunc(func(w nethttp.ResponseWriter, r *nethttp.Request) { inner.ServeHTTP(&own{w}, r) }))
+	}
+	require.NoError(t, put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, serve(tx.Write))(ctx))
+	assert.Equal(t, "orphan known", tx.Branches())
+	assert.Error(t, put(ours, serve(func(ctx context.Context) error {
+		return tm.Go(ctx, func(context.Context) error { return carrytest.ErrRefused })
+	}))(ctx))
+}

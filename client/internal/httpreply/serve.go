@@ -9,7 +9,6 @@ import (
 	"net/http/httptrace"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/hazard"
@@ -49,8 +48,7 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	case w.sent:
 		setReceipt(base.Header(), trailerKey, receipt)
 		if failed {
-			_ = http.NewResponseController(base).SetWriteDeadline(time.Unix(1, 0)) // in case the panic is recovered
-			panic(http.ErrAbortHandler)
+			abort(base)
 		}
 		_ = w.writeHeld()
 	case failed:
