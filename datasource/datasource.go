@@ -155,6 +155,9 @@ type Config struct {
 	// row locks, as WithGlobalLocks does. Without it they may change rows that a rollback has to restore. This field
 	// and the following ones, except Log, apply to AT.
 	GlobalLocks bool
+	// Isolation set to LockReads makes queries in global transactions lock their rows until those end, so that code which
+	// reads and then writes is right unchanged. Open refuses it with XA and AlsoXA. Default LockWrites.
+	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
 	// undone by adding the amount. See docs/counters.md.
@@ -288,6 +291,9 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 	if cfg.Mode != AT && cfg.MaxConns != 0 {
 		return nil, errors.New("datasource: MaxConns is for the mode AT: under XA, which waits in the database, use SetMaxOpenConns")
 	}
+	if cfg.Isolation != LockWrites && (cfg.Mode != AT || cfg.AlsoXA) {
+		return nil, errors.New("datasource: Isolation is for the mode AT without AlsoXA: under XA, read with FOR UPDATE in the local transaction that writes")
+	}
 	if cfg.Strict > StrictRefuse {
 		return nil, fmt.Errorf("datasource: Config.Strict is %d: set StrictOff, StrictLog or StrictRefuse", cfg.Strict)
 	}
@@ -325,7 +331,7 @@ func (cfg Config) forAT(c rm.Coordinator) at.Config {
 		LockPoll: cfg.LockPoll, BusyWait: cfg.BusyWait, Log: cfg.Log, JavaZone: cfg.JavaZone, JavaPackage: cfg.JavaPackage,
 		SeataGo: cfg.SeataGo, GlobalLocks: cfg.GlobalLocks, MaxConns: cfg.MaxConns, Counters: cfg.Counters,
 		UndoCompressor: cfg.UndoCompressor, UndoThreshold: cfg.UndoThreshold, TrustedTriggers: cfg.TrustedTriggers,
-		BareDeadlockErrors: cfg.BareDeadlockErrors, CompareChangedOnly: cfg.CompareChangedOnly,
+		BareDeadlockErrors: cfg.BareDeadlockErrors, CompareChangedOnly: cfg.CompareChangedOnly, Isolation: cfg.Isolation,
 	}
 }
 

@@ -45,6 +45,8 @@ type Config struct {
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
 	GlobalLocks bool
+	// Isolation says whether queries in global transactions lock their rows; see datasource.Config. Zero: LockWrites.
+	Isolation Isolation
 	// Counters lists the columns whose debits share a row, such as "stock.n, account.balance": see docs/counters.md.
 	Counters string
 
@@ -101,6 +103,8 @@ func (c Config) check(d dialect.Dialect) error {
 		return errors.New("a ResourceID is required, in Java's form " + d.ResourceIDForm())
 	case c.JavaPackage != "" && c.JavaPackage != undo.ApachePackage && c.JavaPackage != undo.IOPackage:
 		return fmt.Errorf("JavaPackage is %q; set %s, or %s for Java services before 2.1.0", c.JavaPackage, undo.ApachePackage, undo.IOPackage)
+	case c.Isolation > LockReads:
+		return fmt.Errorf("the Isolation %d is unknown; set LockWrites or LockReads", c.Isolation)
 	case c.MaxConns < 0:
 		return fmt.Errorf("MaxConns is %d; set a number of connections, or 0 for no limit", c.MaxConns)
 	case c.UndoThreshold < 0:

@@ -24,6 +24,9 @@ func (r *Resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStat
 // record that Java alone can read, and any error of the database, is retryable; rows that others changed are not. When
 // ctx ends first, the work goes on, and the next call waits for the same.
 func (r *Resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
+	if ext.LocksOnly(b.ApplicationData) {
+		return protocol.BranchPhaseTwoRollbacked, nil
+	}
 	r.server.Used()
 	r.source.UndoLog.Forget(undolog.Key{XID: b.XID, BranchID: b.ID})
 	return r.rollbacks.Rollback(ctx, b, r.origin)

@@ -88,7 +88,7 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 		Warnings:   cmp.Or(given.Log, slog.Default()),
 		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
-		BareDeadlockErrors: cfg.BareDeadlockErrors,
+		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads,
 		// It is not synced: a migration that other nodes have committed may wait for the transaction that asks.
 		Side: sidepool.New(inner, d, sidepool.Options{BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
 	}

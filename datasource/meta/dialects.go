@@ -18,6 +18,9 @@ type catalogue struct {
 	view func(context.Context, Queryer, name) ([][]any, error)
 	// functions is the query for the stored functions of a name.
 	functions string
+	// bodies is the query for FunctionReads.
+	bodies   string
+	isSystem func(ctx context.Context, conn Queryer, schemaName, table string) (bool, error)
 	// allFunctions lists each function's name, whether it is allowed to write, whether it does whatever its text says,
 	// and its text. callers lists the Name and Description of each Caller, and a text with its calls.
 	allFunctions, callers string
@@ -29,10 +32,12 @@ var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
 		table: readMySQL, watch: mysqlWatch, rights: mysqlRights, view: mysqlView, functions: mysqlFunction,
 		definitions: mysqlDefinitions, allFunctions: mysqlAllFunctions, callers: mysqlCallers,
+		bodies: mysqlBodies, isSystem: mysqlSystem,
 	},
 	schema.PostgreSQL: {
 		table: readPostgres, watch: postgresWatch, rights: postgresRights, view: postgresView, functions: postgresFunction,
 		definitions: postgresDefinitions, allFunctions: postgresAllFunctions, callers: postgresCallers,
+		bodies: postgresBodies, isSystem: postgresSystem,
 	},
-	schema.SQLite: {table: readSQLite, version: "PRAGMA main.schema_version", definitions: sqliteDefinitions},
+	schema.SQLite: {table: readSQLite, version: "PRAGMA main.schema_version", definitions: sqliteDefinitions, isSystem: sqliteSystem},
 }

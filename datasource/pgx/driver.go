@@ -76,6 +76,9 @@ func (co *checkout) Begin(ctx context.Context, o exec.TxOptions) (_ exec.DriverT
 	}
 	inner, begun := o.Native.(pgx.Tx)
 	if options, _ := o.Native.(pgx.TxOptions); !begun {
+		if options.AccessMode == pgx.ReadOnly && !o.ReadOnly { // the executor refuses the writes
+			options.AccessMode = ""
+		}
 		inner, err = co.conn.BeginTx(co.current(ctx), options)
 	}
 	return driverTx(func(end func(pgx.Tx, context.Context) error) error { return end(inner, co.current(ctx)) }), err

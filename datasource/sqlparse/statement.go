@@ -175,6 +175,8 @@ type Statement struct {
 	// when that is the statement itself. SQLite has no FOR UPDATE: there it is
 	// the SELECT without it.
 	Rewritten string
+	// Reads is the result of ReadsOf, for callers that keep it here. Parse leaves it nil.
+	Reads *Reads
 
 	// insert is the text of an INSERT up to its last token, and rules are how it was read.
 	insert string

@@ -7,6 +7,7 @@ import "context"
 type (
 	globalLocksKey struct{}
 	bookkeepingKey struct{}
+	dirtyKey       struct{}
 )
 
 // WithGlobalLocks overrides datasource.Config.GlobalLocks.
@@ -20,8 +21,14 @@ func GlobalLocks(ctx context.Context) (respect, set bool) {
 	return respect, set
 }
 
-// Bookkeeping marks statements that write Qiao's own tables, which strict mode accepts. Never pass the result to the
-// application's code. Unlike datasource.AllowLocal, it does not extend from BeginTx to the transaction's statements.
+// AllowDirty exempts queries from datasource.LockReads.
+func AllowDirty(ctx context.Context) context.Context { return context.WithValue(ctx, dirtyKey{}, true) }
+
+// AllowsDirty reports whether ctx has the mark of AllowDirty.
+func AllowsDirty(ctx context.Context) bool { return ctx.Value(dirtyKey{}) != nil }
+
+// Bookkeeping marks statements on Qiao's own tables, which strict mode and LockReads let pass. Never pass the result to
+// the application's code. Unlike datasource.AllowLocal, it does not extend from BeginTx to the transaction's statements.
 func Bookkeeping(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bookkeepingKey{}, true)
 }

@@ -37,7 +37,7 @@ func places(t *testing.T, tables ...string) []place {
 }
 
 // create makes the undo table and runs the statements.
-func (p place) create(t *testing.T, tables ...string) {
+func (p place) create(t testing.TB, tables ...string) {
 	t.Helper()
 	db, err := sql.Open(p.driver, p.dsn)
 	require.NoError(t, err)

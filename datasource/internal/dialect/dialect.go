@@ -93,6 +93,8 @@ type Scratch func(ctx context.Context, work func(Session) error) error
 // Function is what the stored functions of a name do.
 type Function struct {
 	Writes bool
+	// Reads means that it may read tables. The executor finds that out, under LockReads only.
+	Reads bool
 	// Suspect means that it may write against its declaration. Programs issue numbers that way, so it is only reported.
 	Suspect bool
 	// Sets means that it may change settings of the session.

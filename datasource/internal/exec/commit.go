@@ -58,6 +58,9 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 		err, commitErr = t.commitAfter(ctx, last)
 	}
 	if err == nil && commitErr == nil {
+		if c.source.LockReads {
+			c.source.held.add(xid, t.journal.locks.String())
+		}
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
 	}

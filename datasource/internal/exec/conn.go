@@ -66,7 +66,7 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 // Execute runs a request in a protected scope.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
 	defer func() { err = c.advise(ctx, c.markDeadlock(err)) }()
-	script, err := c.split(ctx, r)
+	script, err := c.split(ctx, scope, r)
 	if err != nil {
 		return result, err
 	}
@@ -94,6 +94,12 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
 	defer func() { result.Statement = r.Parsed }()
 	defer c.doubtSession(r.Parsed)
+	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); r.locksRead {
+		defer func() { err = c.explainRead(err) }()
+	}
+	if err != nil {
+		return result, err
+	}
 	args, err := c.positional(ctx, r)
 	var unproven error
 	if err == nil {
@@ -108,7 +114,7 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch)
 		return c.tx.execute(ctx, r, args, reads)
 	case r.Parsed.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
 		return result, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
-	case !plan.Protected(r.Parsed):
+	case !plan.Protected(r.Parsed) && !r.locksRead:
 		return c.session.run(ctx, r.command(reads))
 	}
 	// Rows are buffered, so the caller can update each on another connection while it reads, as on the plain driver.

@@ -74,13 +74,7 @@ func (s *step) protectRead(ctx context.Context, t *schema.Table, rows image.Imag
 	if err := locks.Add(t, rows); err != nil || locks.Empty() {
 		return err
 	}
-	// The locks get a branch of their own, without an undo record, since this local transaction need not become one.
-	l := &s.tx.locker
-	if _, err = l.register(ctx, keyOf("", locks.String())); !canWait(err) {
-		l.release()
-		l.key = ""
-	}
-	return err
+	return s.tx.locker.hold(ctx, keyOf("", locks.String()))
 }
 
 // debitedEarlier returns those of the rows that other branches, in whichever process, may have debited.

@@ -47,6 +47,9 @@ type Request struct {
 	Query bool
 	// Parsed is set for a prepared statement, whose meaning was fixed when it was prepared.
 	Parsed *sqlparse.Statement
+
+	// locksRead means that it is a query under LockReads.
+	locksRead bool
 }
 
 // Fetch says what becomes of a Command's rows.

@@ -49,7 +49,7 @@ func (c *Conn) advise(ctx context.Context, err error) error {
 	case scope.LocksOnly:
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
-	case c.caps.XA:
+	case c.caps.XA && !c.source.LockReads:
 		return fmt.Errorf("%w; or run the local transaction under XA, with Config.AlsoXA in datasource.Open and a context of datasource.WithXA "+
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -46,6 +47,9 @@ func (f *functionCache) find(ctx context.Context, c *Conn, call sqlparse.Call) (
 		return cached.Function, nil
 	}
 	read, err := c.dialect.Function(ctx, catalog{c}, c.source.Side.Try, call)
+	if err == nil && c.source.LockReads {
+		read.Reads, err = meta.FunctionReads(ctx, catalog{c}, c.dialect.ID(), call)
+	}
 	if err != nil {
 		return read, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
 	}

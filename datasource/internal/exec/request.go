@@ -25,7 +25,10 @@ func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, er
 func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	st, cached := c.parsed.Take(query)
 	if !cached {
-		if st, err = c.dialect.Parse(query, c.state.quoteMode); err != nil {
+		if st, err = c.dialect.Parse(query, c.state.quoteMode); err == nil && c.source.LockReads {
+			st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.state.quoteMode, query, st.Kind)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -62,7 +65,7 @@ func isNamed(arg any) bool {
 // positional matches the arguments to the placeholders of a statement that needs protection.
 func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
 	st, args := r.Parsed, r.Args
-	if !plan.Protected(st) {
+	if !plan.Protected(st) && !r.locksRead {
 		return nil, nil
 	}
 	if st.Shuffled {

@@ -14,7 +14,7 @@ import (
 
 // split parses all statements of a request before any runs. A text that needs no protection stays whole, so that the
 // driver gives its results as usual.
-func (c *Conn) split(ctx context.Context, r Request) (script []Request, err error) {
+func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Request, err error) {
 	if r.Parsed != nil {
 		return []Request{r}, nil
 	}
@@ -41,7 +41,11 @@ func (c *Conn) split(ctx context.Context, r Request) (script []Request, err erro
 		if st.Kind == sqlparse.Local && strings.Contains(strings.ToLower(text), "sql_mode") {
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
-		protected = protected || plan.Protected(st) || st.Savepoint.Verb != 0
+		locks, err := c.mustLock(ctx, scope, st)
+		if err != nil {
+			return nil, fmt.Errorf("statement %d of the text: %w", i+1, c.explainRead(err))
+		}
+		protected = protected || locks || plan.Protected(st) || st.Savepoint.Verb != 0
 		script, whole.Calls = append(script, Request{SQL: text, Query: r.Query, Parsed: st}), append(whole.Calls, st.Calls...)
 	}
 	if r.Parsed = whole; !protected {

@@ -34,7 +34,7 @@ type Source struct {
 	// BranchData is the application data of its branches.
 	BranchData string
 
-	GlobalLocks, BareDeadlockErrors bool
+	GlobalLocks, LockReads, BareDeadlockErrors bool
 	// EmptyLocks has the settings by which lock keys are written.
 	EmptyLocks image.Locks
 	// QueueWait is how long a statement of an explicit transaction queues for its rows.
@@ -47,6 +47,7 @@ type Source struct {
 	Watch *poolwatch.Watch
 
 	functions   functionCache
+	held        heldRows
 	hold        schemaHold
 	countsFound atomic.Pointer[bool]
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.

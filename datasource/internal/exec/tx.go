@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -33,6 +34,8 @@ type Tx struct {
 
 	// implicit means that AT has begun it for an autocommit call, and single that the call is one statement.
 	implicit, single bool
+	// allowsDirty means that it was begun with a context of AllowDirty.
+	allowsDirty bool
 	// joinable means that it began outside of global transactions and has run nothing.
 	joinable bool
 	// used means that it has run a statement of the application, or depends on one before it.
@@ -65,6 +68,7 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 	}
 	// SET TRANSACTION before BEGIN holds for one transaction, so that must begin exactly once.
 	t := &Tx{scope: scope, options: options, joinable: !nested && xid.Owner(ctx) == "", used: c.state.unsettled}
+	t.allowsDirty = sqlctx.AllowsDirty(ctx)
 	return t, c.begin(ctx, t)
 }
 
@@ -95,7 +99,7 @@ func (t *Tx) open(ctx context.Context) error {
 		t.inner = textTx(func(statement string) error { return c.session.end(ctx, statement) })
 		return nil
 	}
-	inner, err := c.session.driver.Begin(ctx, t.options)
+	inner, err := c.session.driver.Begin(ctx, t.driverOptions())
 	if err == nil {
 		t.inner = inner
 	}
@@ -104,7 +108,7 @@ func (t *Tx) open(ctx context.Context) error {
 
 // locksDatabase reports whether the transaction takes the write lock of the whole database when it begins.
 func (t *Tx) locksDatabase() bool {
-	return !t.conn.caps.RowLocks && t.scope.Protected() && !t.options.ReadOnly
+	return !t.conn.caps.RowLocks && t.scope.Protected() && !t.driverOptions().ReadOnly
 }
 
 // textTx is a transaction that AT has begun by a statement of its own.
@@ -123,6 +127,8 @@ func (t *Tx) join(ctx context.Context) error {
 		if t.rollbackOnly = t.inner.Rollback(); t.rollbackOnly == nil {
 			t.rollbackOnly = t.open(ctx)
 		}
+	} else if t.options.ReadOnly && t.locksReads() {
+		return t.restart(func() error { return nil })
 	}
 	return t.rollbackOnly
 }

@@ -1,0 +1,12 @@
+package at
+
+// Isolation says what the queries of a global transaction see of other ones.
+type Isolation uint8
+
+// Values of Config.Isolation.
+const (
+	// LockWrites locks only changed rows. A plain query may see changes that are rolled back later.
+	LockWrites Isolation = iota
+	// LockReads also locks the rows that a query reads, until the global transaction ends.
+	LockReads
+)

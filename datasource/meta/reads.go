@@ -1,0 +1,66 @@
+package meta
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// IsSystem reports whether a name is that of a table or view of the server's own catalogue.
+func IsSystem(ctx context.Context, conn Queryer, d schema.Dialect, schemaName, table string) (bool, error) {
+	return catalogues[d].isSystem(ctx, conn, schemaName, table)
+}
+
+func mysqlSystem(_ context.Context, _ Queryer, schemaName, _ string) (bool, error) {
+	return slices.Contains([]string{"information_schema", "performance_schema", "mysql", "sys"}, strings.ToLower(schemaName)), nil
+}
+
+func postgresSystem(ctx context.Context, conn Queryer, schemaName, table string) (bool, error) {
+	if schemaName != "" || !strings.HasPrefix(table, "pg_") {
+		return schemaName == "pg_catalog" || schemaName == "information_schema", nil
+	}
+	// The prefix is not reserved.
+	rows, err := conn.Query(ctx, "SELECT 1 FROM pg_catalog.pg_class WHERE relname = $1 AND relnamespace = 'pg_catalog'::regnamespace", table)
+	return len(rows) > 0, err
+}
+
+func sqliteSystem(ctx context.Context, conn Queryer, _, table string) (bool, error) {
+	if table = strings.ToLower(table); !strings.HasPrefix(table, "pragma_") {
+		return strings.HasPrefix(table, "sqlite_"), nil
+	}
+	rows, err := conn.Query(ctx, "SELECT 1 FROM sqlite_master WHERE name = ? COLLATE NOCASE", table)
+	return len(rows) == 0, err
+}
+
+// These queries return the texts of the stored functions of a name, or "" for a hidden one.
+const (
+	mysqlBodies = `SELECT COALESCE(routine_definition, '') FROM information_schema.routines WHERE routine_type = 'FUNCTION'
+		AND sql_data_access <> 'NO SQL' AND routine_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND routine_name = ?`
+	postgresBodies = `SELECT ` + postgresBody + postgresOwnFunctions + ` AND p.provolatile <> 'i' AND p.proname = $2
+		AND p.pronamespace IN (SELECT oid FROM pg_catalog.pg_namespace WHERE $1::text IN ('', nspname::text))`
+)
+
+var mayQuery = regexp.MustCompile(`(?is)^$|\b(SELECT|PERFORM)\b.*\bFROM\b|\b(EXECUTE|CALL|TABLE)\b`)
+
+// FunctionReads reports whether a stored function, or one that it calls, may read tables.
+func FunctionReads(ctx context.Context, conn Queryer, d schema.Dialect, call sqlparse.Call) (bool, error) {
+	for i, calls := 0, []sqlparse.Call{call}; i < len(calls) && catalogues[d].bodies != ""; i++ {
+		rows, err := conn.Query(ctx, catalogues[d].bodies, calls[i].Schema, calls[i].Name)
+		if err != nil {
+			return false, err
+		}
+		for _, row := range rows {
+			r := record{values: row}
+			if mayQuery.MatchString(r.text(0)) {
+				return true, r.err
+			}
+			_, inner := sqlparse.Body(d, r.text(0))
+			calls = append(calls, slices.DeleteFunc(inner, func(c sqlparse.Call) bool { return slices.Contains(calls, c) })...)
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,273 @@
+package sqlparse
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// Reads says where a query takes its rows from, so that they can be locked.
+type Reads struct {
+	// Selects are those of its SELECTs that name tables.
+	Selects []Select
+	// Text is the query without its own locking clause, which is Lock. Where a subquery needs such a clause to see
+	// current rows, it has one.
+	Text, Lock string
+	// Refusal says why its rows cannot be found. Only the Tables of the Selects are valid then.
+	Refusal error
+}
+
+// Select is one SELECT of a query.
+type Select struct {
+	Tables []*Statement
+	// Keys is a SelectForUpdate without its locking clause, which finds the rows once their key columns are put between
+	// Head and Tail. If Inline, that is the whole query. Otherwise it has the arguments at the positions Params, and
+	// finds all rows that match FROM and WHERE.
+	Keys   *Statement
+	Inline bool
+	Params []int
+}
+
+const remedySplit = "read each table with a query of its own, or join them"
+
+// ReadsOf analyses a statement that has parsed. It returns nil if that is no query and has none, or changes rows.
+func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error) {
+	if kind != Read && kind != SelectForUpdate && kind != Local {
+		return nil, nil
+	}
+	rules, err := dialectOf(d, mode)
+	if err != nil {
+		return nil, err
+	}
+	src, err := scan(rules, sql)
+	if err != nil || kind == Local && !src.word(0, "SET") && !src.word(0, "DO") && !src.word(0, "CREATE") {
+		return nil, err
+	}
+	r := &readFinder{source: src, added: map[int]string{}}
+	if kind == Local {
+		r.refuse("a query within another statement", "run it by itself")
+	}
+	r.findBlocks()
+	found, _ := src.sections(0)
+	lock := found[sectionLock]
+	if !lock.empty() {
+		r.Lock = src.textOf(lock.from, lock.to)
+	}
+	r.Text = r.without(span{0, len(src.tokens)}, lock)
+	for _, b := range r.blocks {
+		r.Selects = append(r.Selects, r.describe(b, lock))
+	}
+	return &r.Reads, nil
+}
+
+type readFinder struct {
+	*source
+	Reads
+	blocks []block
+	// ctes says where each name of a WITH clause hides a table.
+	ctes map[string][]span
+	// added are the locking clauses of subqueries, by the token that they precede.
+	added map[int]string
+}
+
+// block is a SELECT with tables.
+type block struct {
+	// matching is its FROM and WHERE clauses.
+	whole, matching span
+	tables          []*Statement
+	// items counts the tables, functions and subqueries of FROM.
+	items int
+	// folds means that a row of its result may depend on several rows of a table.
+	folds bool
+}
+
+func (r *readFinder) refuse(what, remedy string) {
+	r.Refusal = cmp.Or(r.Refusal, error(Refuse(what, remedy)))
+}
+
+func (s *source) anyWord(i int, words string) bool {
+	return i < len(s.tokens) && s.tokens[i].kind == tokenWord && !s.punct(i-1, '.') && !s.word(i-1, "AS") &&
+		strings.Contains(words, " "+strings.ToUpper(s.text(i))+" ")
+}
+
+// rest is the span from token i to the end of its parenthesis.
+func (s *source) rest(i int) span {
+	end := i
+	for end < len(s.tokens) && s.tokens[end].depth >= s.tokens[i].depth {
+		end++
+	}
+	return span{i, end}
+}
+
+func (r *readFinder) findBlocks() {
+	r.ctes = map[string][]span{}
+	for i := range r.tokens {
+		w := walker{source: r.source, at: i}
+		switch _, named := r.name(i + 1); {
+		case r.punct(i-1, '.'):
+		case r.word(i, "SELECT"):
+			r.addBlock(r.rest(i))
+		case r.word(i, "WITH"):
+			ctes, recursive, _ := w.withClause() // WITH ROLLUP and the like have none
+			for _, c := range ctes {
+				name, _ := r.name(c.name.from)
+				scope := span{c.whole.to, r.rest(i).to}
+				if recursive {
+					scope.from = c.whole.from
+				}
+				r.ctes[name] = append(r.ctes[name], scope)
+			}
+		case r.anyWord(i, " UNION EXCEPT INTERSECT "):
+			r.refuse("a query with "+strings.ToUpper(r.text(i)), remedySplit)
+		case r.word(i, "SQL_CALC_FOUND_ROWS"):
+			r.refuse("SQL_CALC_FOUND_ROWS", "use COUNT(*)")
+		case r.snapshots && r.word(i, "FOR", "", "OF"): // the other tables would come from the snapshot
+			r.refuse("a locking clause with OF", "leave OF out")
+		case named && (r.word(i, "TABLE") && !r.word(i-1, "TEMP") && !r.word(i-1, "TEMPORARY") || r.lockless && r.word(i, "IN")):
+			r.refuse("a table in the place of a query", "write SELECT … FROM")
+			b := block{whole: r.rest(i)}
+			r.addItems(&b, span{i + 1, i + 2})
+			r.blocks = append(r.blocks, b)
+		}
+	}
+}
+
+func (r *readFinder) isCTE(i int) bool {
+	name, _ := r.name(i)
+	return !r.punct(i+1, '.') && slices.ContainsFunc(r.ctes[name], func(scope span) bool { return scope.from <= i && i < scope.to })
+}
+
+func (r *readFinder) addBlock(whole span) {
+	own := *r.source // the block as if it were a statement
+	own.tokens = slices.Clone(r.tokens[whole.from:whole.to])
+	for i := range own.tokens {
+		own.tokens[i].depth -= r.tokens[whole.from].depth
+	}
+	from := own.from()
+	if from < 0 {
+		return
+	}
+	found, end := own.sections(from)
+	b := block{
+		whole: whole, matching: span{whole.from + from, whole.from + max(end, found[sectionWhere].to)},
+		folds: from == 1 || own.folds(),
+	}
+	if r.addItems(&b, span{b.matching.from + 1, whole.from + end}); len(b.tables) == 0 {
+		return
+	}
+	if b.items == 1 {
+		b.tables[0].Equalities = (&walker{source: &own, st: b.tables[0]}).equalities(found[sectionWhere])
+	}
+	if r.snapshots && found[sectionLock].empty() {
+		r.added[whole.to] = " FOR UPDATE"
+	}
+	r.blocks = append(r.blocks, b)
+}
+
+// addItems takes a list of joined tables. Subqueries among them are blocks of their own.
+func (r *readFinder) addItems(b *block, list span) {
+	for w := (walker{source: r.source, at: list.from}); w.at < list.to; w.at++ {
+		b.items++
+		w.accept("LATERAL")
+		switch first := w.at; {
+		case w.punct(first, '('):
+			if inside := w.parenthesized(); w.punct(inside.from, '(') || !w.queryNext(inside.from) {
+				r.addItems(b, inside)
+			}
+		case w.punct(first+1, '(') && !w.word(first, "ONLY"), w.punct(first+1, '.') && w.punct(first+3, '('): // a function
+		case r.isCTE(first), r.snapshots && w.word(first, "DUAL"):
+		default:
+			w.st = &Statement{Kind: SelectForUpdate}
+			r.Refusal = cmp.Or(r.Refusal, w.table())
+			if r.snapshots && w.st.Alias != "" && w.anyWord(w.at-1, " USE FORCE IGNORE PARTITION STRAIGHT_JOIN ") ||
+				w.st.Alias != "" && w.at > list.to { // the keyword of a subquery's next clause
+				w.st.Alias, w.at = "", w.at-1
+			}
+			b.tables = append(b.tables, w.st)
+		}
+		for ; w.at < list.to; w.at++ {
+			joins := w.punct(w.at, ',') || w.anyWord(w.at, " JOIN STRAIGHT_JOIN ") && !w.word(w.at-1, "FOR")
+			if joins && w.tokens[w.at].depth == w.tokens[list.from].depth {
+				break
+			}
+		}
+	}
+}
+
+// foldingCalls begin the names of the aggregates of all dialects.
+var foldingCalls = strings.Fields(`any_value( avg( bit_and( bit_or( bit_xor( bool_and( bool_or( corr( count( covar_ every( group_concat(
+	json_group_ jsonb_group_ max( median( min( percentile regr_ st_collect( std( stddev sum( total( var_pop( var_samp( variance(`)
+
+// folds reports whether a SELECT has aggregates, windows, groups or DISTINCT outside of its subqueries.
+func (s *source) folds() bool {
+	for i := 1; i < len(s.tokens); i++ {
+		name, _ := s.name(i)
+		switch call := strings.ToLower(name) + "("; {
+		case s.word(i, "SELECT") && s.punct(i-1, '('):
+			i = s.rest(i).to
+		case s.anyWord(i, " DISTINCT DISTINCTROW GROUP HAVING OVER ") && !s.word(i+1, "FROM"):
+			return true
+		case !s.punct(i+1, '('):
+		case strings.HasSuffix(call, "agg("), strings.Contains(call, "_agg_"),
+			slices.ContainsFunc(foldingCalls, func(prefix string) bool { return strings.HasPrefix(call, prefix) }):
+			return true
+		}
+	}
+	return false
+}
+
+// without is the text of p without that of gap, and with the added clauses. Placeholders and comments stay.
+func (r *readFinder) without(p, gap span) string {
+	var b strings.Builder
+	for i := p.from; i < p.to; i++ {
+		start := 0
+		if i > 0 {
+			start = r.tokens[i-1].end
+		}
+		if i < gap.from || i >= gap.to {
+			b.WriteString(r.added[i] + r.sql[start:r.tokens[i].end])
+		}
+	}
+	return b.String()
+}
+
+func (r *readFinder) describe(b block, lock span) Select {
+	sel := Select{Tables: b.tables}
+	if r.Refusal != nil {
+		return sel
+	}
+	keys := *b.tables[0]
+	if b.items > 1 {
+		keys.Joined = &Joined{Tables: b.tables}
+	}
+	if sel.Keys, sel.Inline = &keys, !b.folds && r.tokens[b.whole.from].depth == 0; sel.Inline {
+		keys.Head, keys.Tail = r.without(span{0, b.matching.from}, lock)+", ", " "+r.without(span{b.matching.from, b.whole.to}, lock)
+		return sel
+	}
+	for i := b.matching.from; i < b.matching.to; i++ {
+		if r.isCTE(i) || r.isOuter(b, i) {
+			r.refuse("a subquery or aggregate that depends on "+r.text(i)+" of the surrounding query", remedySplit)
+		}
+	}
+	r.renumbered = nil
+	matching := r.exprWith(b.matching, r.added)
+	keys.Head, keys.Tail, sel.Params = "SELECT ", " "+matching.SQL, matching.Params
+	return sel
+}
+
+// isOuter reports whether token i qualifies a column by a table that is only outside of b. A reference without a
+// qualifier goes unnoticed here, and makes the query for b's keys fail.
+func (r *readFinder) isOuter(b block, i int) (outer bool) {
+	name, _ := r.name(i)
+	for _, other := range r.blocks {
+		if r.punct(i+1, '.') && slices.ContainsFunc(other.tables, func(t *Statement) bool { return strings.EqualFold(t.Qualifier(), name) }) {
+			if b.whole.from <= other.whole.from && other.whole.to <= b.whole.to {
+				return false
+			}
+			outer = true
+		}
+	}
+	return outer
+}
