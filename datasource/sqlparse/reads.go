@@ -8,13 +8,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Reads says where a query takes its rows from, so that they can be locked.
+// Reads says which rows a statement reads, so that they can be locked.
 type Reads struct {
 	// Selects are those of its SELECTs that name tables.
 	Selects []Select
 	// Text is the query without its own locking clause, which is Lock. Where a subquery needs such a clause to see
 	// current rows, it has one.
 	Text, Lock string
+	// Nested means that only subqueries name tables.
+	Nested bool
 	// Refusal says why its rows cannot be found. Only the Tables of the Selects are valid then.
 	Refusal error
 }
@@ -32,11 +34,8 @@ type Select struct {
 
 const remedySplit = "read each table with a query of its own, or join them"
 
-// ReadsOf analyses a statement that has parsed. It returns nil if that is no query and has none, or changes rows.
+// ReadsOf analyses a statement that has parsed. It returns nil if that can contain no query.
 func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error) {
-	if kind != Read && kind != SelectForUpdate && kind != Local {
-		return nil, nil
-	}
 	rules, err := dialectOf(d, mode)
 	if err != nil {
 		return nil, err
@@ -45,7 +44,7 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	if err != nil || kind == Local && !src.word(0, "SET") && !src.word(0, "DO") && !src.word(0, "CREATE") {
 		return nil, err
 	}
-	r := &readFinder{source: src, added: map[int]string{}}
+	r := &readFinder{source: src, added: map[int]string{}, writes: kind == Insert || kind == Update || kind == Delete}
 	if kind == Local {
 		r.refuse("a query within another statement", "run it by itself")
 	}
@@ -55,7 +54,10 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	if !lock.empty() {
 		r.Lock = src.textOf(lock.from, lock.to)
 	}
-	r.Text = r.without(span{0, len(src.tokens)}, lock)
+	r.Nested = !slices.ContainsFunc(r.blocks, func(b block) bool { return src.tokens[b.whole.from].depth == 0 })
+	if !r.writes {
+		r.Text = r.without(span{0, len(src.tokens)}, lock)
+	}
 	for _, b := range r.blocks {
 		r.Selects = append(r.Selects, r.describe(b, lock))
 	}
@@ -66,6 +68,8 @@ type readFinder struct {
 	*source
 	Reads
 	blocks []block
+	// writes means that the statement changes rows, so its result is not that of a block.
+	writes bool
 	// ctes says where each name of a WITH clause hides a table.
 	ctes map[string][]span
 	// added are the locking clauses of subqueries, by the token that they precede.
@@ -109,6 +113,8 @@ func (r *readFinder) findBlocks() {
 		case r.punct(i-1, '.'):
 		case r.word(i, "SELECT"):
 			r.addBlock(r.rest(i))
+		case r.writes && r.anyWord(i, " UPDATE DELETE MERGE ") && (i == 0 || r.punct(i-1, '(') || r.punct(i-1, ')')):
+			r.refuseJoin(r.rest(i))
 		case r.word(i, "WITH"):
 			ctes, recursive, _ := w.withClause() // WITH ROLLUP and the like have none
 			for _, c := range ctes {
@@ -134,12 +140,38 @@ func (r *readFinder) findBlocks() {
 	}
 }
 
+// refuseJoin refuses a change that names other tables beside its own.
+func (r *readFinder) refuseJoin(change span) {
+	b, list := block{whole: change}, 0
+	for i := change.from; i <= change.to; i++ {
+		if i < change.to && (r.tokens[i].depth != r.tokens[change.from].depth || r.word(i-1, "DISTINCT") ||
+			!r.anyWord(i, " UPDATE FROM INTO USING SET WHERE WHEN ORDER LIMIT RETURNING ")) {
+			continue
+		}
+		if list > 0 {
+			r.addItems(&b, span{list, i})
+		}
+		if list = 0; r.anyWord(i, " UPDATE FROM INTO USING ") {
+			list = i + 1
+		}
+	}
+	if len(b.tables) > 1 {
+		r.refuse("a change that joins tables", RemedyReadFirst)
+		r.blocks = append(r.blocks, b)
+	}
+}
+
 func (r *readFinder) isCTE(i int) bool {
 	name, _ := r.name(i)
 	return !r.punct(i+1, '.') && slices.ContainsFunc(r.ctes[name], func(scope span) bool { return scope.from <= i && i < scope.to })
 }
 
 func (r *readFinder) addBlock(whole span) {
+	for i := whole.from; i < whole.to; i++ {
+		if r.word(i, "ON", "DUPLICATE", "KEY") || r.word(i, "ON", "CONFLICT") && !r.punct(i+2, '.') {
+			whole.to = i
+		}
+	}
 	own := *r.source // the block as if it were a statement
 	own.tokens = slices.Clone(r.tokens[whole.from:whole.to])
 	for i := range own.tokens {
@@ -152,7 +184,7 @@ func (r *readFinder) addBlock(whole span) {
 	found, end := own.sections(from)
 	b := block{
 		whole: whole, matching: span{whole.from + from, whole.from + max(end, found[sectionWhere].to)},
-		folds: from == 1 || own.folds(),
+		folds: from == 1 || own.folds(from),
 	}
 	if r.addItems(&b, span{b.matching.from + 1, whole.from + end}); len(b.tables) == 0 {
 		return
@@ -200,18 +232,25 @@ func (r *readFinder) addItems(b *block, list span) {
 var foldingCalls = strings.Fields(`any_value( avg( bit_and( bit_or( bit_xor( bool_and( bool_or( corr( count( covar_ every( group_concat(
 	json_group_ jsonb_group_ max( median( min( percentile regr_ st_collect( std( stddev sum( total( var_pop( var_samp( variance(`)
 
+// expandingCalls begin the names of PostgreSQL's functions that return sets. In a select list they rule out a locking
+// clause, as aggregates do.
+var expandingCalls = strings.Fields(`generate_s json_array_elements json_each json_object_keys( jsonb_array_elements jsonb_each
+	jsonb_object_keys( jsonb_path_query( regexp_matches( regexp_split_to_table( string_to_table( unnest(`)
+
 // folds reports whether a SELECT has aggregates, windows, groups or DISTINCT outside of its subqueries.
-func (s *source) folds() bool {
+func (s *source) folds(from int) bool {
 	for i := 1; i < len(s.tokens); i++ {
 		name, _ := s.name(i)
-		switch call := strings.ToLower(name) + "("; {
+		call := strings.ToLower(name) + "("
+		begins := func(prefix string) bool { return strings.HasPrefix(call, prefix) }
+		switch {
 		case s.word(i, "SELECT") && s.punct(i-1, '('):
 			i = s.rest(i).to
 		case s.anyWord(i, " DISTINCT DISTINCTROW GROUP HAVING OVER ") && !s.word(i+1, "FROM"):
 			return true
 		case !s.punct(i+1, '('):
 		case strings.HasSuffix(call, "agg("), strings.Contains(call, "_agg_"),
-			slices.ContainsFunc(foldingCalls, func(prefix string) bool { return strings.HasPrefix(call, prefix) }):
+			slices.ContainsFunc(foldingCalls, begins), i < from && slices.ContainsFunc(expandingCalls, begins):
 			return true
 		}
 	}
@@ -242,7 +281,7 @@ func (r *readFinder) describe(b block, lock span) Select {
 	if b.items > 1 {
 		keys.Joined = &Joined{Tables: b.tables}
 	}
-	if sel.Keys, sel.Inline = &keys, !b.folds && r.tokens[b.whole.from].depth == 0; sel.Inline {
+	if sel.Keys, sel.Inline = &keys, !r.writes && !b.folds && r.tokens[b.whole.from].depth == 0; sel.Inline {
 		keys.Head, keys.Tail = r.without(span{0, b.matching.from}, lock)+", ", " "+r.without(span{b.matching.from, b.whole.to}, lock)
 		return sel
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/javaerror"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -68,7 +69,7 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?"), key, tenant))
+	ids, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q("SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?"), key, tenant))
 	if err == nil && len(ids) == 0 {
 		err = ErrNotFound
 	}
@@ -83,7 +84,7 @@ func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC"), parentID))
+	ids, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC"), parentID))
 	if err != nil {
 		return nil, fmt.Errorf("saga log: instances of %s: %w", parentID, err)
 	}
@@ -196,7 +197,7 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 
 // each calls f for the rows of a query.
 func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
-	rows, err := s.cfg.DB.QueryContext(ctx, s.q(query), args...)
+	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q(query), args...)
 	if err != nil {
 		return err
 	}

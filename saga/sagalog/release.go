@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
@@ -65,7 +67,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 
 // Released implements Releaser.
 func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
-	found, err := scanStrings(s.cfg.DB.QueryContext(ctx,
+	found, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx),
 		s.q("SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder),
 		id, s.placeholder()))
 	if err != nil {

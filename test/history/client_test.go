@@ -15,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -45,6 +46,7 @@ type session struct {
 	client    *client.Client
 	databases []database
 	handles   []*sql.DB
+	isolation datasource.Isolation
 }
 
 // run carries out a plan and returns what its client saw.
@@ -66,6 +68,14 @@ func (s *session) run(ctx context.Context, p plan) (t Transaction, err error) {
 	}
 	options := tm.Options{Name: "history", Timeout: timeout}
 	asked := int64(0)
+	defer func() {
+		// After its time-out a transaction has no locks, and cannot commit. The coordinator counts whole milliseconds.
+		for i, step := range t.Steps {
+			if s.isolation == datasource.LockReads && step.Kind == KeptRead && step.End-t.Begin > int64(options.Timeout-2*time.Millisecond) {
+				t.Steps[i].Kind = PlainRead
+			}
+		}
+	}()
 	switch p.Ending {
 	case forgets:
 		options.Timeout = soon
@@ -136,8 +146,9 @@ type querier interface {
 func (s *session) part(ctx context.Context, p part, t *Transaction) error {
 	first := len(t.Steps)
 	w := work{database: s.databases[p.Database], querier: s.handles[p.Database], began: now()}
+	w.locksReads = s.isolation == datasource.LockReads && xid.FromContext(ctx) != ""
 	err := func() error {
-		if p.Explicit || p.Actions[0].Kind == rewrites || p.Actions[0].Kind == keeps {
+		if p.Explicit || !w.locksReads && (p.Actions[0].Kind == rewrites || p.Actions[0].Kind == keeps) {
 			local, err := s.handles[p.Database].BeginTx(ctx, nil)
 			if err != nil {
 				return err
@@ -171,6 +182,8 @@ type work struct {
 	database database
 	querier  querier
 	began    int64
+	// locksReads means that every read keeps its row, without FOR UPDATE or a change.
+	locksReads bool
 }
 
 func (w work) act(ctx context.Context, a action, t *Transaction) error {
@@ -191,6 +204,9 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 		}
 		return w.change(ctx, "INSERT INTO payment (number, account, amount) VALUES (?, ?, ?)", a.Number, a.Row, a.Amount)
 	case reads:
+		if w.locksReads {
+			break
+		}
 		_, read, err := w.read(ctx, a.Row, "")
 		if err == nil || errors.Is(err, sql.ErrNoRows) {
 			add(Step{Kind: PlainRead, Row: list, Read: read, Begin: w.began, End: now()})
@@ -199,7 +215,11 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 		return err
 	case locks, keeps, rewrites:
 	}
-	text, read, err := w.read(ctx, a.Row, " FOR UPDATE")
+	suffix := " FOR UPDATE"
+	if w.locksReads && a.Kind != locks {
+		suffix = []string{"", " + 0"}[a.Number%2] // the sum hides the key until the query has run
+	}
+	text, read, err := w.read(ctx, a.Row, suffix)
 	end := now()
 	if errors.Is(err, sql.ErrNoRows) { // nothing is locked
 		add(Step{Kind: PlainRead, Row: list, Begin: w.began, End: end})
@@ -211,6 +231,10 @@ func (w work) act(ctx context.Context, a action, t *Transaction) error {
 	}
 	if err != nil {
 		return err
+	}
+	if w.locksReads && a.Kind != rewrites {
+		add(Step{Kind: KeptRead, Row: list, Read: read, Begin: begin, End: end})
+		return nil
 	}
 	switch a.Kind {
 	case keeps:

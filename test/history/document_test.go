@@ -44,12 +44,14 @@ var phenomena = []struct{ name, what, steps string }{
 
 // readers are the columns of the table.
 var readers = []struct {
-	name string
-	kind actionKind
+	name      string
+	kind      actionKind
+	isolation datasource.Isolation
 }{
-	{"`SELECT`", reads},
-	{"`SELECT … FOR UPDATE`", locks},
-	{"the same, and an `UPDATE` of the row in the same local transaction", keeps},
+	{"`SELECT`", reads, datasource.LockWrites},
+	{"`SELECT … FOR UPDATE`", locks, datasource.LockWrites},
+	{"the same, and an `UPDATE` of the row in the same local transaction", keeps, datasource.LockWrites},
+	{"any `SELECT` under `LockReads`", reads, datasource.LockReads},
 }
 
 // The documentation says which phenomena may occur between global transactions, and it is
@@ -60,24 +62,29 @@ func TestDocumentShowsTheIsolation(t *testing.T) {
 		{sqlite(t, "SQLite 1"), sqlite(t, "SQLite 2")},
 		{{"MariaDB", "mysql", testenv.MariaDB(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)}},
 	}
-	address := servertest.Start(t)
 	var table strings.Builder
-	table.WriteString("| Phenomenon | | " + readers[0].name + " | " + readers[1].name + " | " + readers[2].name + " |\n|---|---|---|---|---|\n")
+	table.WriteString("| Phenomenon | |")
+	for _, reader := range readers {
+		table.WriteString(" " + reader.name + " |")
+	}
+	table.WriteString("\n|" + strings.Repeat("---|", 2+len(readers)) + "\n")
 	cells := make([][]string, len(phenomena))
 	for _, databases := range stages {
-		s := newStage(t, address, databases)
-		for i, p := range phenomena {
-			for j, reader := range readers {
-				cell := "prevented"
-				if found := s.play(p.steps, reader.kind); len(found) > 0 {
-					t.Log(p.name, reader.name, found)
-					cell = "possible"
+		for j, reader := range readers {
+			t.Run(fmt.Sprint(databases[0].Name, " column ", j), func(t *testing.T) {
+				s := newStage(t, servertest.Start(t), databases, reader.isolation)
+				for i, p := range phenomena {
+					cell := "prevented"
+					if found := s.play(p.steps, reader.kind); len(found) > 0 {
+						t.Log(p.name, reader.name, found)
+						cell = "possible"
+					}
+					if len(cells[i]) == j {
+						cells[i] = append(cells[i], cell)
+					}
+					require.Equal(t, cells[i][j], cell, "%s with %s on %s", p.name, reader.name, databases[0].Name)
 				}
-				if len(cells[i]) == j {
-					cells[i] = append(cells[i], cell)
-				}
-				require.Equal(t, cells[i][j], cell, "%s with %s on %s", p.name, reader.name, databases[0].Name)
-			}
+			})
 		}
 	}
 	for i, p := range phenomena {
@@ -105,12 +112,12 @@ type stage struct {
 	number int64
 }
 
-func newStage(t *testing.T, address string, databases []database) *stage {
+func newStage(t *testing.T, address string, databases []database, isolation datasource.Isolation) *stage {
 	t.Helper()
-	newRun(t, 0, 2*len(phenomena)*len(readers)*listsChange, databases...)
+	newRun(t, 0, 2*len(phenomena)*listsChange, databases...)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{address}, ApplicationID: "stage-" + databases[0].Name})
 	require.NoError(t, err)
-	s := &stage{t: t, session: &session{client: c, databases: databases}}
+	s := &stage{t: t, session: &session{client: c, databases: databases, isolation: isolation}}
 	t.Cleanup(func() {
 		require.NoError(t, c.Close(context.Background()))
 		for _, handle := range s.handles {
@@ -120,7 +127,7 @@ func newStage(t *testing.T, address string, databases []database) *stage {
 	for _, d := range databases {
 		// Nobody waits for a lock: its holder acts only after the answer.
 		handle, err := datasource.Open(t.Context(), c.RM(), datasource.Config{
-			Driver: d.Driver, DSN: d.DSN, LockWait: time.Nanosecond, HoldWait: time.Nanosecond, BusyWait: patience,
+			Driver: d.Driver, DSN: d.DSN, LockWait: time.Nanosecond, HoldWait: time.Nanosecond, BusyWait: patience, Isolation: isolation,
 		})
 		require.NoError(t, err)
 		s.handles = append(s.handles, handle)
@@ -230,7 +237,7 @@ func rolledBack(transactions []Transaction, number int64) bool {
 func TestALockedReadDoesNotFindADeletedRow(t *testing.T) {
 	t.Parallel()
 	databases := []database{sqlite(t, "SQLite"), {"MariaDB", "mysql", testenv.MariaDB(t)}, {"PostgreSQL", "pgx", testenv.PostgreSQL(t)}}
-	s := newStage(t, servertest.Start(t), databases)
+	s := newStage(t, servertest.Start(t), databases, datasource.LockWrites)
 	for i, d := range databases {
 		w := work{database: d, querier: s.handles[i]}
 		run := func(name string, fn func(ctx context.Context) error) error {

@@ -62,7 +62,7 @@ const (
 	PlainRead
 	// LockedRead shows only what is committed (SELECT … FOR UPDATE).
 	LockedRead
-	// KeptRead is a LockedRead whose row the same local transaction changed, so that nobody
+	// KeptRead is a LockedRead under LockReads, or one whose row the same local transaction changed, so that nobody
 	// else changes the row until the global transaction has ended.
 	KeptRead
 )

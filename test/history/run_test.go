@@ -162,11 +162,14 @@ func (r *run) add(clients int) *process {
 	return p
 }
 
-// start starts processes of the application, which may be struck.
+// start starts processes of the application, which may be struck. Every other one has LockReads.
 func (r *run) start(processes, clients int) {
 	r.t.Helper()
-	for range processes {
+	for i := range processes {
 		p := r.add(clients)
+		if i%2 == 1 {
+			p.service.Isolation = datasource.LockReads
+		}
 		p.Address = testenv.FreeAddress(r.t)
 		p.service.Listen = p.Address
 		r.t.Cleanup(func() {

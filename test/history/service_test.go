@@ -37,7 +37,8 @@ type service struct {
 	// History is the file to which it writes what its clients plan and see.
 	History string
 	// Lockless: the coordinator hears of no row locks.
-	Lockless bool
+	Lockless  bool
+	Isolation datasource.Isolation
 }
 
 // entry is a line of the file: a transaction that begins, or one that has ended.
@@ -72,9 +73,9 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 	if s.Lockless {
 		coordinator = lockless{coordinator}
 	}
-	clients := session{client: c, databases: s.Databases}
+	clients := session{client: c, databases: s.Databases, isolation: s.Isolation}
 	for _, d := range s.Databases {
-		handle, err := datasource.Open(ctx, coordinator, datasource.Config{Driver: d.Driver, DSN: d.DSN, Counters: "account.balance"})
+		handle, err := datasource.Open(ctx, coordinator, datasource.Config{Driver: d.Driver, DSN: d.DSN, Counters: "account.balance", Isolation: s.Isolation})
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.Name, err)
 		}

@@ -90,6 +90,7 @@ func openBank(t testing.TB, p place, address string) *bank {
 			"FOREIGN KEY (owner) REFERENCES owner (id))",
 		"CREATE TABLE pg_fees (id INT PRIMARY KEY)", "CREATE TABLE keyless (n INT)",
 		"CREATE VIEW totals AS SELECT SUM(n) AS n FROM account", "CREATE VIEW owned AS SELECT id, n FROM account WHERE owner = 1",
+		"CREATE VIEW named AS SELECT id FROM account WHERE owner IN (SELECT id FROM owner WHERE name = 'bob')",
 		"INSERT INTO owner VALUES (1, 'ann'), (2, 'bob')", "INSERT INTO pg_fees VALUES (1)",
 		"INSERT INTO account VALUES (1, 1, 1, 100, 0), (2, 2, 1, 200, 0), (3, 3, 2, 300, 0), (4, 4, NULL, 400, 0), (5, 5, NULL, 500, 0)")
 	cfg := datasource.Config{Driver: p.driver, DSN: p.dsn, LockWait: patience, BusyWait: patience, Counters: "account.n"}
@@ -179,6 +180,7 @@ var queries = []struct{ text, locks, drivers string }{
 	{"SELECT n FROM account ORDER BY id FOR SHARE LIMIT 1", "a1", "pgx"},
 	{"SELECT n FROM account a JOIN owner o ON o.id = a.owner WHERE code = 3 FOR UPDATE OF a", "a3 o2", "pgx"},
 	{"SELECT array_agg(n ORDER BY n) FROM account, generate_series(1, 2) AS g WHERE id = g", "a1 a2", "pgx"},
+	{"SELECT unnest(ARRAY[n, id]) FROM account WHERE code = 2", "a2", "pgx"},
 	{"SELECT 1 UNION SELECT 1", "", ""},
 	{"SELECT EXTRACT(YEAR FROM DATE '2020-01-01') FROM DUAL", "", "mysql"},
 	{"SELECT count(*) FROM information_schema.schemata WHERE schema_name = 'none'", "", "mysql pgx"},
@@ -188,6 +190,7 @@ var queries = []struct{ text, locks, drivers string }{
 	{"SELECT wrapped()", refused, "mysql pgx"},
 	{"SELECT n FROM keyless", refused, ""},
 	{"SELECT id FROM account JOIN keyless ON keyless.n = id", refused, ""},
+	{"SELECT id FROM named", refused, ""},
 	{"SELECT n FROM totals", refused, ""},
 	{"SELECT 1 UNION SELECT id FROM pg_fees", refused, ""},
 	{"SELECT id FROM owner o WHERE EXISTS (SELECT 1 FROM account WHERE account.owner = o.id) ORDER BY 1", refused, ""},
@@ -229,6 +232,39 @@ func TestQueriesLockTheirRows(t *testing.T) {
 			}
 		}
 		assert.Equal(t, "0", resultOf(b.db.QueryContext(t.Context(), "SELECT count(*) FROM undo_log")))
+	})
+}
+
+func TestWritesLockWhatTheyRead(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		for _, w := range []struct{ text, locks, drivers string }{
+			{"INSERT INTO pg_fees SELECT n FROM account WHERE code = 2", "a2", ""},
+			{"INSERT INTO pg_fees SELECT n FROM account WHERE code = 2 ON CONFLICT DO NOTHING RETURNING id", "a2", "pgx"},
+			{"INSERT INTO owner SELECT n, 'x' FROM account WHERE code = 2 ON DUPLICATE KEY UPDATE name = 'y'", "a2", "mysql"},
+			{"UPDATE account SET n = (SELECT count(*) FROM owner), version = 1 WHERE id = 1", "o1 o2", ""},
+			{"DELETE FROM account WHERE owner IN (SELECT id FROM owner WHERE name = 'bob')", "o2", ""},
+			{"DELETE FROM account WHERE id > 3 ORDER BY n, id LIMIT 1", "", "mysql"},
+			{"UPDATE account SET n = v.n FROM (VALUES (1, 2)) AS v (id, n) WHERE v.id = account.id RETURNING v.n, code", "", "pgx"},
+			{"UPDATE account SET n = (SELECT count(*) FROM owner WHERE owner.id = account.owner) WHERE id = 3", refused, ""},
+			{"UPDATE account JOIN owner o ON o.id = owner SET n = 0 WHERE name = 'bob'", refused, "mysql"},
+			{"UPDATE account SET n = 0 FROM owner o WHERE o.id = account.owner AND name = 'bob'", refused, "pgx sqlite"},
+			{"DELETE FROM account USING owner o WHERE o.id = account.owner AND name = 'bob'", refused, "pgx"},
+		} {
+			if w.drivers != "" && !strings.Contains(w.drivers, b.driver) {
+				continue
+			}
+			ctx, end := b.begin(t)
+			if w.locks == refused {
+				assert.ErrorContains(t, autocommit(w.text)(ctx, b.db), "datasource.AllowDirty", w.text)
+				ctx, w.locks = datasource.AllowDirty(ctx), ""
+			}
+			result, err := b.db.ExecContext(ctx, w.text)
+			require.NoError(t, err, w.text)
+			changed, _ := result.RowsAffected()
+			assert.Equal(t, []any{int64(1), w.locks}, []any{changed, b.locked(ctx)}, w.text)
+			end()
+		}
+		assert.Equal(t, "1500 1", resultOf(b.db.QueryContext(t.Context(), "SELECT n, id FROM totals, pg_fees")))
 	})
 }
 
@@ -298,6 +334,20 @@ func TestAReadWaitsForARollback(t *testing.T) {
 				end()
 			}
 		}
+	})
+}
+
+// What the reference says remains: a condition is not locked.
+func TestPhantomsRemainUnderLockReads(t *testing.T) {
+	inEachBank(t, func(t *testing.T, b *bank) {
+		const count = "SELECT count(*) FROM account WHERE owner = 2"
+		writer, rollBack := b.begin(t)
+		run(writer, t, b.db, "UPDATE account SET owner = 1 WHERE id = 3")
+		reader, end := b.begin(t)
+		defer end()
+		require.Equal(t, "0", resultOf(b.db.QueryContext(reader, count)))
+		rollBack()
+		require.Equal(t, "1", resultOf(b.db.QueryContext(reader, count)))
 	})
 }
 

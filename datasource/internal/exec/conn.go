@@ -94,11 +94,8 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
 	defer func() { result.Statement = r.Parsed }()
 	defer c.doubtSession(r.Parsed)
-	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); r.locksRead {
-		defer func() { err = c.explainRead(err) }()
-	}
-	if err != nil {
-		return result, err
+	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); err != nil {
+		return result, c.explainRead(err)
 	}
 	args, err := c.positional(ctx, r)
 	var unproven error

@@ -48,7 +48,7 @@ type Request struct {
 	// Parsed is set for a prepared statement, whose meaning was fixed when it was prepared.
 	Parsed *sqlparse.Statement
 
-	// locksRead means that it is a query under LockReads.
+	// locksRead means that it reads tables under LockReads.
 	locksRead bool
 }
 

@@ -41,7 +41,7 @@ func (t *Tx) driverOptions() TxOptions {
 	return o
 }
 
-// mustLock reports whether a statement is a query that has to lock its rows, and refuses one that cannot.
+// mustLock reports whether a statement has to lock the rows that it reads, and refuses one that cannot.
 func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
 	if c.tx != nil && c.tx.options.ReadOnly && c.tx.locksReads() && plan.Writes(st) {
 		return false, errReadOnly
@@ -83,7 +83,7 @@ func unlockable(err error) error {
 	if errors.Is(err, errUnlockableRead) {
 		return err
 	}
-	return fmt.Errorf("%w: %w; if no change depends on its result, give it a context of datasource.AllowDirty", errUnlockableRead, err)
+	return fmt.Errorf("%w: %w; if it may see changes that are rolled back later, give it a context of datasource.AllowDirty", errUnlockableRead, err)
 }
 
 // selection is one planned SELECT of a query, and the rows of each target that it has found last.
@@ -93,10 +93,11 @@ type selection struct {
 	found []image.Image
 }
 
-// lockRead runs a query, and returns its result once the global transaction holds all rows that it was made of.
+// lockRead runs a query, and returns its result once the global transaction holds all rows that it was made of. Of a
+// statement that writes, it only locks the rows that its queries read.
 func lockRead(ctx context.Context, s *step) (Result, error) {
 	selections, err := planSelections(ctx, s)
-	if err != nil {
+	if err != nil || len(selections) == 0 && plan.Writes(s.Statement) {
 		return Result{}, err
 	}
 	if len(selections) == 0 {
@@ -221,8 +222,12 @@ func (s *step) runRead(ctx context.Context, selections []*selection, clause stri
 		locking.Tail += clause
 		sel.Statement = &locking
 		out, sel.found, err = runReturningKeys(ctx, sel.step)
-	} else {
-		out, err = s.send(ctx, Command{Statement: dialect.Statement{SQL: s.Statement.Reads.Text + clause, Args: s.request.Args}, Fetch: Buffer})
+	} else if !plan.Writes(s.Statement) {
+		text := s.Statement.Reads.Text
+		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" { // MySQL refuses a second clause for one table
+			text += clause
+		}
+		out, err = s.send(ctx, Command{Statement: dialect.Statement{SQL: text, Args: s.request.Args}, Fetch: Buffer})
 	}
 	if !locksAll {
 		clause = ""

@@ -102,6 +102,11 @@ func (s *step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error)
 	if err != nil || query == "" {
 		return nil, err
 	}
+	if s.request.locksRead && !plan.Writes(s.Statement) {
+		if reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read); err != nil || len(reads.Selects) > 1 {
+			return nil, sqlparse.Refuse("a query of the view "+name.Table+", which has subqueries", "read its tables")
+		}
+	}
 	view, ok, err := sqlparse.ReadView(s.dialect.ID(), query)
 	if err != nil || !ok {
 		return nil, err

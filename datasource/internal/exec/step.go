@@ -50,7 +50,9 @@ func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
 // execute plans the statement, queues for its rows, and runs its strategy, which records what it has changed.
 func (s *step) execute(ctx context.Context) (result Result, err error) {
 	if s.request.locksRead {
-		return lockRead(ctx, s)
+		if result, err = lockRead(ctx, s); err != nil || !plan.Writes(s.Statement) {
+			return result, s.tx.conn.explainRead(err)
+		}
 	}
 	if err := s.makePlan(ctx); err != nil {
 		return result, err

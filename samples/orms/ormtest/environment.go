@@ -37,6 +37,9 @@ const patience = time.Minute
 
 // Environment is a coordinator and its client.
 type Environment struct {
+	// Isolation is that of the databases that are created from now on.
+	Isolation datasource.Isolation
+
 	address string
 	client  *client.Client
 	// postgreSQL is the name of the driver for PostgreSQL.
@@ -126,7 +129,7 @@ func (e *Environment) Database(t *testing.T, server string) *Database {
 	t.Cleanup(func() { require.NoError(t, plain.Close()) })
 	dialect := dialects[driver]
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, dialect))
-	db, err := datasource.Open(t.Context(), e.client.RM(), datasource.Config{Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters})
+	db, err := datasource.Open(t.Context(), e.client.RM(), datasource.Config{Driver: driver, DSN: dsn, Dialect: dialect, Counters: e.counters, Isolation: e.Isolation})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
 	return &Database{DB: db, dialect: dialect, plain: plain}
