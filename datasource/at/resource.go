@@ -39,7 +39,7 @@ type Resource struct {
 	// pool holds the connections of phase two.
 	pool      *sidepool.Pool
 	rollbacks *rollback.Runner
-	server    failover.Watcher
+	server    *failover.Watcher
 	closed    atomic.Bool
 	// named keeps a later registration from changing the origin while it is in use.
 	named sync.Once
@@ -96,7 +96,7 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 		source.DSNCountsFound = c.CountsFound
 	}
 	pool := sidepool.New(inner, d, sidepool.Options{Synced: true, Displaces: source.Side, BusyWait: cfg.BusyWait, Poll: cfg.LockPoll})
-	return &Resource{cfg: cfg, source: source, connector: inner, pool: pool}
+	return &Resource{cfg: cfg, source: source, connector: inner, pool: pool, server: new(failover.Watcher)}
 }
 
 // open checks that the database can take part, and registers it.

@@ -29,7 +29,7 @@ type Resource struct {
 	watch    *poolwatch.Watch
 	// pool holds the sessions of phase two beside those that are held.
 	pool   *sql.DB
-	server failover.Watcher
+	server *failover.Watcher
 	closed atomic.Bool
 	// refusal is the error of every branch behind a sharding proxy.
 	refusal error
@@ -84,7 +84,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 		return nil, err
 	}
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), pool: wrap.OpenSidePool(inner)}
-	r.probing, r.watch = make(chan struct{}, 1), poolwatch.New(ctx)
+	r.probing, r.watch, r.server = make(chan struct{}, 1), poolwatch.New(ctx), new(failover.Watcher)
 	if err := r.check(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.pool.Close(), wrap.CloseConnector(inner))
 	}
