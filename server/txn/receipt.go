@@ -47,7 +47,7 @@ var (
 	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
 		e := st.event.(*Register)
 		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
-		if !committed || e.Claim || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
+		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
 			return
 		}
 		cause := fmt.Sprintf("a new %s branch %s was refused, because the transaction had committed", e.Type, origin(e.ClientID, e.ResourceID))
