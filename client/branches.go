@@ -105,7 +105,7 @@ func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64,
 	}
 	question := request{message: &message, xid: r.XID, key: r.RequestKey}
 	if r.LockKey != "" {
-		question.wait, question.shared = b.wait(r.Wait), r.Shared
+		question.wait, question.shared, question.groups = b.wait(r.Wait), r.Shared, r.Groups
 	}
 	if r.HoldsLocks {
 		hinted := message

@@ -36,10 +36,11 @@ type request struct {
 	forQiao protocol.Message
 	// xid is the transaction it is about; its node is preferred. May be empty.
 	xid string
-	// key, wait and shared are as in ext.Register.
+	// key, wait, shared and groups are as in ext.Register.
 	key    string
 	wait   ext.Millis
 	shared int
+	groups protocol.LockGroups
 	// head is the extension of any request but a registration or a check of rows.
 	head ext.Head
 	// needs is what a node must support, or the request fails with errors.ErrUnsupported.
@@ -80,7 +81,7 @@ func (r request) messageFor(l *link) (protocol.Message, ext.Head) {
 	// These are on the hot path, so they are encoded only for a node that reads them.
 	switch r.message.(type) {
 	case *protocol.BranchRegister:
-		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared}.Head()
+		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared, Groups: r.groups}.Head()
 	case *protocol.GlobalLockQuery:
 		if r.head == nil {
 			r.head = ext.CheckRows{Wait: r.wait}.Head()

@@ -37,7 +37,7 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	for left := max(r.Wait, 0); ; {
 		question.keptFor = min(left, maxReservationWait)
 		question.wait = ext.MillisOf(question.keptFor)
-		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared}.Head()
+		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared, Groups: r.Groups}.Head()
 		asked := time.Now()
 		answer, err := b.call(ctx, op, question)
 		if err != nil {

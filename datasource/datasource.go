@@ -160,7 +160,8 @@ type Config struct {
 	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
-	// undone by adding the amount. See docs/counters.md.
+	// undone by adding the amount. With "up", as in "stock.sold up", increments share the row instead.
+	// See docs/counters.md.
 	Counters string
 
 	// TrustedTriggers names triggers whose effects outside of their row a rollback need not undo, such as those that

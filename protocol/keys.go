@@ -31,6 +31,7 @@ const (
 	HeadLevel        = "qiao"
 	HeadMeant        = "qiao-meant"
 	HeadMember       = "qiao-member"
+	HeadLockGroups   = "qiao-lock-groups"
 	HeadMismatch     = "qiao-mismatch"
 	HeadNever        = "qiao-never"
 	HeadNode         = "qiao-node"

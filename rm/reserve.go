@@ -3,6 +3,8 @@ package rm
 import (
 	"context"
 	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
 )
 
 // Reservation asks for a turn at rows, before the database locks them.
@@ -17,8 +19,9 @@ type Reservation struct {
 	Wait time.Duration
 	// HoldsLocks: the caller holds locks of the database on other rows.
 	HoldsLocks bool
-	// Shared is as in a Registration. Holders that share a row have their turns at the same time.
+	// Shared and Groups are as in a Registration. Holders that share a row have their turns at the same time.
 	Shared int
+	Groups protocol.LockGroups
 }
 
 // LockReserver is implemented by Coordinators that let writers queue for rows. A reservation only orders the writers:

@@ -151,6 +151,8 @@ type Registration struct {
 	// locks and with lock queries. The branch's undo must commute with the changes of the other holders. A coordinator
 	// that cannot share locks takes exclusive ones: see LockSharer.
 	Shared int
+	// Groups names further rows that are shared only within a group. A coordinator without groups locks them exclusively.
+	Groups protocol.LockGroups
 }
 
 // Report is the result of a branch's phase one.

@@ -14,20 +14,25 @@ import (
 // written.
 var ErrBadEncoding = errors.New("bad encoding")
 
-// The version is the first byte of every encoded Batch and State. Only those with shared locks have the second one,
+// The version is the first byte of every encoded Batch and State. Only those with shared locks have a later one,
 // so that earlier releases read all others.
 const (
 	codecVersion  = 1
 	sharedVersion = 3 // of format 3: each branch ends with Branch.Shared
+	groupsVersion = 4 // of format 4: Branch.Groups follows that
 )
 
 func versionOf(branches []Branch) byte {
+	version := byte(codecVersion)
 	for i := range branches {
+		if branches[i].Groups != "" {
+			return groupsVersion
+		}
 		if branches[i].Shared > 0 {
-			return sharedVersion
+			version = sharedVersion
 		}
 	}
-	return codecVersion
+	return version
 }
 
 // Presence bits of an encoded Batch, and of its parts.
@@ -223,8 +228,11 @@ func appendBranches(dst []byte, branches []Branch) []byte {
 		dst = appendText(dst, b.ApplicationData)
 		dst = binary.AppendVarint(dst, b.RegisteredAt)
 		dst = appendText(dst, b.RequestKey)
-		if version == sharedVersion {
+		if version >= sharedVersion {
 			dst = binary.AppendVarint(dst, int64(b.Shared))
+		}
+		if version >= groupsVersion {
+			dst = appendText(dst, string(b.Groups))
 		}
 	}
 	return dst
@@ -255,8 +263,11 @@ func (d *decoder) branches(version byte) []Branch {
 		b.ApplicationData = d.string()
 		b.RegisteredAt = d.varint()
 		b.RequestKey = d.string()
-		if version == sharedVersion {
+		if version >= sharedVersion {
 			b.Shared = int(d.int32())
+		}
+		if version >= groupsVersion {
+			b.Groups = protocol.LockGroups(d.string())
 		}
 	}
 	return branches

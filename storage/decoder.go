@@ -29,8 +29,8 @@ func (d *decoder) end() error {
 
 func (d *decoder) version() byte {
 	v := d.byte()
-	if d.err == nil && v != codecVersion && v != sharedVersion {
-		d.fail(fmt.Sprintf("version %d, want %d or %d (written by another version of the program?)", v, codecVersion, sharedVersion))
+	if d.err == nil && v != codecVersion && v != sharedVersion && v != groupsVersion {
+		d.fail(fmt.Sprintf("version %d, want %d, %d or %d (written by another version of the program?)", v, codecVersion, sharedVersion, groupsVersion))
 	}
 	return v
 }

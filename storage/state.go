@@ -48,6 +48,8 @@ type Branch struct {
 	// Shared is the length of the prefix of LockKey whose rows are locked in shared mode. It is 0 unless the store
 	// SharesLocks.
 	Shared int
+	// Groups names the rows after that prefix that are shared within a group. It is empty unless the store GroupsLocks.
+	Groups protocol.LockGroups `json:",omitempty"`
 	// ApplicationData is the participant's own, opaque here but for JSON keys
 	// that Seata defines.
 	ApplicationData string

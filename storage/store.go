@@ -77,11 +77,13 @@ type Lock struct {
 	Status protocol.GlobalStatus
 	// Shared: other transactions may hold shared locks on the row, too.
 	Shared bool
+	// Group is the lock group of a shared lock.
+	Group string
 }
 
-// LockSharer is a Store that may keep shared locks (Branch.Shared), which conflict only with exclusive ones. Its
-// CheckLocks reports both kinds, for each row an exclusive one first. ScanLocks and Stats have each holder of a shared
-// row.
+// LockSharer is a Store that may keep shared locks (Branch.Shared), which conflict with exclusive ones and with
+// those of other groups. Its CheckLocks reports both kinds, for each row an exclusive one first. ScanLocks and Stats have
+// each holder of a shared row.
 type LockSharer interface {
 	// SharesLocks reports whether new branches may have shared locks.
 	SharesLocks() bool

@@ -42,6 +42,17 @@ func TestExplain(t *testing.T) {
 		assert.Contains(t, out, want)
 	}
 
+	for set, want := range map[string]string{
+		"n = n + 1 WHERE n < 9": "same counters of the table as up (n)",
+		"n = n + 1 WHERE n = 9": "tests n for more than an upper bound",
+		"n = n - 1":             "does not add a positive amount to n",
+		"n = 0 WHERE n >= 9":    "only if it matches",
+	} {
+		out, err = command("explain", "--dsn", file, "--counters", "stock.n up", "UPDATE stock SET "+set)
+		require.NoError(t, err)
+		assert.Contains(t, out, want)
+	}
+
 	for message, args := range map[string][]string{
 		"one statement in quotes": {},
 		"one at a time":           {"DELETE FROM stock; DELETE FROM stock"},

@@ -47,7 +47,7 @@ type Config struct {
 	GlobalLocks bool
 	// Isolation says whether queries in global transactions lock their rows; see datasource.Config. Zero: LockWrites.
 	Isolation Isolation
-	// Counters lists the columns whose debits share a row, such as "stock.n, account.balance": see docs/counters.md.
+	// Counters lists the columns whose changes in one direction share a row, such as "stock.n, stock.sold up": see docs/counters.md.
 	Counters string
 
 	// TrustedTriggers names triggers whose effects outside of their row a rollback need not undo, such as those that

@@ -165,6 +165,9 @@ func (r *Resource) warn(ctx context.Context, log *slog.Logger) {
 	}
 	_ = r.pool.Do(ctx, func(s *sidepool.Session) error {
 		for _, name := range strings.FieldsFunc(r.cfg.Counters, func(c rune) bool { return c == ',' || unicode.IsSpace(c) }) {
+			if strings.EqualFold(name, "up") {
+				continue
+			}
 			parts := strings.Split(".."+name, ".") // the schema is optional
 			table, err := r.source.Dialect.Tables().Lookup(ctx, s, "", parts[len(parts)-3], parts[len(parts)-2])
 			if err == nil && table.Unshared != "" {

@@ -11,19 +11,26 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// DeclareCounters makes the cache fill in [schema.Table.Counters] from a comma-separated list of "table.column". It
-// must be called before the cache is used.
+// DeclareCounters makes the cache fill in [schema.Table.Counters] from a comma-separated list of "table.column" and
+// "table.column up". It must be called before the cache is used.
 func (c *Cache) DeclareCounters(list string) error {
-	c.counters = map[string][]string{}
+	c.counters, c.rising = map[string][]string{}, map[string][]string{}
 	for item := range strings.SplitSeq(list, ",") {
-		item = strings.TrimSpace(item)
-		switch dot := strings.LastIndexByte(item, '.'); {
-		case item == "":
-		case dot <= 0 || dot == len(item)-1 || strings.ContainsAny(item, " ;\"`"):
-			return fmt.Errorf(`Config.Counters has %q; write "table.column, table.column", without quotes`, item)
-		default:
-			table := strings.ToLower(item[:dot])
-			c.counters[table] = append(c.counters[table], item[dot+1:])
+		words := strings.Fields(item)
+		if len(words) == 0 {
+			continue
+		}
+		name, up := words[0], len(words) == 2 && strings.EqualFold(words[1], "up")
+		dot := strings.LastIndexByte(name, '.')
+		if dot <= 0 || dot == len(name)-1 || strings.ContainsAny(name, ";\"`") || len(words) > 1 && !up {
+			return fmt.Errorf(`Config.Counters has %q; write "table.column, table.column up", without quotes`, strings.TrimSpace(item))
+		}
+		table, column := strings.ToLower(name[:dot]), name[dot+1:]
+		if named(c.counters[table], column) && named(c.rising[table], column) != up {
+			return fmt.Errorf(`Config.Counters has %s with and without "up"; keep the direction in which it changes more often`, name)
+		}
+		if c.counters[table] = append(c.counters[table], column); up {
+			c.rising[table] = append(c.rising[table], strings.ToLower(column))
 		}
 	}
 	return nil
@@ -31,10 +38,14 @@ func (c *Cache) DeclareCounters(list string) error {
 
 // markCounters applies DeclareCounters to a table that has just been read.
 func (c *Cache) markCounters(ctx context.Context, conn Queryer, n name, t *schema.Table) error {
-	t.Counters = slices.Concat(c.counters[strings.ToLower(t.Name)], c.counters[strings.ToLower(t.Schema+"."+t.Name)])
+	bare, qualified := strings.ToLower(t.Name), strings.ToLower(t.Schema+"."+t.Name)
+	t.Counters = slices.Concat(c.counters[bare], c.counters[qualified])
 	if len(t.Counters) == 0 {
 		return nil
 	}
+	t.Rising = slices.Concat(c.rising[bare], c.rising[qualified])
+	slices.Sort(t.Rising)
+	t.Rising = slices.Compact(t.Rising)
 	if t.Unshared = unsharedTable(t); t.Unshared != "" {
 		return nil
 	}
@@ -75,11 +86,13 @@ func unsharedTable(t *schema.Table) string {
 	return ""
 }
 
-// survivesRollbacks reports whether a constraint holds whichever pending debits are undone. A lower bound holds now,
-// and an upper bound held before the first of them; one counter that bounds another has neither guarantee.
+// survivesRollbacks reports whether a constraint holds whichever pending debits are undone. A bound that they approach
+// holds now, and one that they leave held before the first of them. One that some approach and others leave has neither
+// guarantee.
 func survivesRollbacks(t *schema.Table, c sqlparse.Condition) bool {
 	has := func(names []string) bool {
 		return slices.ContainsFunc(names, func(name string) bool { return named(t.Counters, name) })
 	}
+	c = c.Mirror(t.Rising)
 	return !has(c.Other) && !(has(c.Lower) && has(c.Upper))
 }

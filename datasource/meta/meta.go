@@ -56,8 +56,8 @@ type Queryer interface {
 type Cache struct {
 	dialect   schema.Dialect
 	catalogue catalogue
-	// counters has the columns of DeclareCounters by table, in lower case.
-	counters map[string][]string
+	// counters has the columns of DeclareCounters by table, in lower case, and rising those that go up.
+	counters, rising map[string][]string
 	// budgets limits the costly checks of each need.
 	budgets [NeedReferences + 1]budget
 	// trusted is nil without AcceptTriggers.

@@ -102,6 +102,8 @@ type Table struct {
 	// the same; it is empty if they do not.
 	Counters []string
 	Unshared string
+	// Rising lists those of the Counters that are declared "up": in lower case, sorted, and each once.
+	Rising []string
 	// Hazards are why some changes of the table cannot be undone.
 	Hazards []Hazard
 }

@@ -1,11 +1,30 @@
 package sqlparse
 
-import "github.com/qiao-tx/qiao/datasource/schema"
+import (
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
 
 // Condition sorts the names in a conjunct by how it depends on them. Other also has keywords and functions.
 type Condition struct {
 	// Lower are the columns that it bounds from below: it stays true when they rise. Upper is the opposite.
 	Lower, Upper, Other []string
+}
+
+// Mirror returns the condition with the lower and upper bounds of some columns exchanged.
+func (c Condition) Mirror(columns []string) Condition {
+	mirrored := Condition{Other: c.Other}
+	for i, name := range slices.Concat(c.Lower, c.Upper) {
+		exchange := slices.ContainsFunc(columns, func(column string) bool { return strings.EqualFold(column, name) })
+		if lower := i < len(c.Lower); lower != exchange {
+			mirrored.Lower = append(mirrored.Lower, name)
+		} else {
+			mirrored.Upper = append(mirrored.Upper, name)
+		}
+	}
+	return mirrored
 }
 
 // Constraints returns the conditions that the definition of a table, an index or a constraint puts on a row's values.

@@ -73,7 +73,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		found, head := src.sections(0)
 		w := &walker{source: src, st: st}
 		st.Equalities = w.equalities(found[sectionWhere])
-		if st.Deltas = w.deltas(head); st.Deltas != nil {
+		if st.Deltas = w.deltas(head); st.Kind == Update {
 			st.Conditions = w.conditions(found[sectionWhere])
 		}
 	}

@@ -137,8 +137,8 @@ type Statement struct {
 	// their values.
 	Set   []string
 	SetTo []Value
-	// Deltas are the assignments that add or subtract a constant, in an UPDATE of a single table. If there are any,
-	// Conditions describe its WHERE.
+	// Deltas are the assignments that add or subtract a constant, in an UPDATE of a single table.
+	// Conditions describe the WHERE of any such UPDATE.
 	Deltas     []Delta
 	Conditions []Condition
 

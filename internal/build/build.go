@@ -15,7 +15,7 @@ import (
 // for each of them.
 const (
 	// Format is what this version writes.
-	Format = 3
+	Format = 4
 	// OldestFormat is the oldest that this version can read.
 	OldestFormat = 1
 )

@@ -73,7 +73,7 @@ var examples = []example{
 	golden(ParseRollback, Rollback{}, ""),
 	golden(first(ParseOutcome), Outcome{Status: protocol.StatusFinished, NeverCommitted: true}, "qiao-status=15&qiao-never=1"),
 	golden(first(ParseOutcome), Outcome{Status: protocol.StatusRollbacked, Conflict: Conflict{"h:1:2", "row", ""}}, "qiao-status=11&qiao-holder=h:1:2&qiao-conflict=row"),
-	golden(ParseRegister, Register{"k1", Millis{1500, true}, 8}, "qiao-request=k1&qiao-wait=1500&qiao-shared=8"),
+	golden(ParseRegister, Register{"k1", Millis{1500, true}, 8, "16:sold"}, "qiao-request=k1&qiao-wait=1500&qiao-shared=8&qiao-lock-groups=16:sold"),
 	golden(ParseRegister, Register{Wait: MillisOf(0)}, "qiao-wait=0"),
 	golden(ParseRegister, Register{}, ""),
 	golden(ParseConflict, Conflict{Holder: "10.0.0.1:8091:42"}, "qiao-holder=10.0.0.1:8091:42"),
@@ -82,7 +82,7 @@ var examples = []example{
 	golden(ParseClaim, Claim{"d1", "m7"}, "qiao-delivery=d1&qiao-request=m7"),
 	golden(ParseRelease, Release{protocol.ReleaseHolder, "k1"}, "qiao-release=holder&qiao-reserve=k1"),
 	golden(ParseRelease, Release{Scope: protocol.ReleaseTransaction}, "qiao-release=transaction&qiao-reserve="),
-	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8"),
+	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8, "16:sold"}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8&qiao-lock-groups=16:sold"),
 	golden(zero, CheckTables{}, "qiao-tables=1"),
 	golden(ParseCheckRows, CheckRows{Millis{2500, true}}, "qiao-wait=2500"),
 	golden(ParseFailure, Failure{Store: protocol.Unwritten, Leaving: true}, "qiao-store=unwritten&qiao-leaving=1"),
@@ -175,8 +175,8 @@ func TestTheHotPathAllocatesOnlyItsMaps(t *testing.T) {
 	}))
 	oneMap := testing.AllocsPerRun(10, func() { sink = Head{"k": "v"} })
 	assert.Equal(t, 3*oneMap, testing.AllocsPerRun(10, func() {
-		sink = Register{"k", MillisOf(0), 8}.Head()
-		sink = Reserve{"k", MillisOf(0), 8}.Head()
+		sink = Register{"k", MillisOf(0), 8, ""}.Head()
+		sink = Reserve{"k", MillisOf(0), 8, ""}.Head()
 		sink = Outcome{Status: protocol.StatusCommitted}.Head()
 	}))
 }

@@ -91,17 +91,19 @@ type Reserve struct {
 	Wait Millis `head:"qiao-wait"`
 	// As in Register. Holders that share a row have their turns at the same time.
 	Shared int `head:"qiao-shared"`
+	// As in Register.
+	Groups protocol.LockGroups `head:"qiao-lock-groups"`
 }
 
 // Head encodes e.
 func (e Reserve) Head() Head {
-	return put(Register{Wait: e.Wait, Shared: e.Shared}.Head(), protocol.HeadReserve, e.Holder)
+	return put(Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head(), protocol.HeadReserve, e.Holder)
 }
 
 // ParseReserve decodes h.
 func ParseReserve(h Head) Reserve {
 	r := ParseRegister(h)
-	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared}
+	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared, r.Groups}
 }
 
 // CheckTables has the flag `qiao-tables`, and a lock key of tables without rows, such as `t1:;t2:;`. The answer counts

@@ -119,17 +119,23 @@ type Register struct {
 	// The length in bytes of the lock key's prefix whose rows need only a shared lock. The branch's undo must commute
 	// with the changes of the other holders. A coordinator that cannot share locks takes exclusive ones.
 	Shared int `head:"qiao-shared"`
+	// Rows after that prefix that are shared only within a named group, as `end:name,end:name` in at most 1,024 bytes.
+	// Each end is the offset in the lock key at which the group's rows end. The SDK names a group by the table's counters
+	// that go up: in lower case, query-escaped, sorted, and joined by `&`. A coordinator without groups locks these rows
+	// exclusively.
+	Groups protocol.LockGroups `head:"qiao-lock-groups"`
 }
 
 // Head encodes e.
 func (e Register) Head() Head {
-	return put(nil, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0))
+	return put(nil, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
+		protocol.HeadLockGroups, string(e.Groups))
 }
 
 // ParseRegister decodes h.
 func ParseRegister(h Head) Register {
 	shared, _ := parseNumber(h[protocol.HeadShared], 32)
-	return Register{h[protocol.HeadRequest], parseMillis(h[protocol.HeadWait]), int(max(shared, 0))}
+	return Register{h[protocol.HeadRequest], parseMillis(h[protocol.HeadWait]), int(max(shared, 0)), protocol.LockGroups(h[protocol.HeadLockGroups])}
 }
 
 // Conflict is on an answer that refuses rows.

@@ -224,11 +224,11 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
 			LockKey: m.LockKey, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
-			Shared: c.sharedPrefix(m.LockKey, more.Shared),
 		},
 	}
 	r.asker = r
-	r.share(r.event.Shared)
+	r.event.Shared, r.event.Groups = c.sharing(m.LockKey, more.Shared, more.Groups)
+	r.share(r.event.Shared, r.event.Groups)
 	r.start(m.Type == protocol.TypeAT && c.locks.reserving())
 }
 

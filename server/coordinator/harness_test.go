@@ -171,7 +171,7 @@ type gate struct {
 	// nodes are the coordinators on the store.
 	nodes []storage.Node
 
-	shares bool // it keeps shared locks
+	shares, groups bool // it keeps shared locks, and their groups
 }
 
 // Nodes implements storage.Shared.

@@ -75,7 +75,7 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more
 	r.XID = cmp.Or(m.XID, r.Holder) // outside of a global transaction, the local one stands for it
 	r.waitFor(more.Wait.N)
 	r.asker = r
-	r.share(c.sharedPrefix(m.LockKey, more.Shared))
+	r.share(c.sharing(m.LockKey, more.Shared, more.Groups))
 	r.start(true)
 }
 

@@ -14,12 +14,25 @@ import (
 // maxSharedKey caps a lock key with shared rows. The store keeps longer ones as a whole, which it cannot share.
 const maxSharedKey = 32 << 10
 
-// sharedPrefix returns how much of a shared prefix of n bytes is granted. In any doubt that is 0: exclusive locks.
-func (c *Coordinator) sharedPrefix(lockKey string, n int) int {
-	if n == 0 || n > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
-		return 0
+// maxLockGroups caps the text of a request's groups, which is read for each row.
+const maxLockGroups = 1 << 10
+
+// sharing returns what is granted of a shared prefix and of groups. In any doubt that is nothing: exclusive locks.
+func (c *Coordinator) sharing(lockKey string, prefix int, groups protocol.LockGroups) (int, protocol.LockGroups) {
+	if prefix == 0 && groups == "" || prefix > len(lockKey) || len(lockKey) >= maxSharedKey || !storage.SharesLocks(c.cfg.Store) {
+		return 0, ""
 	}
-	return n
+	last := prefix
+	for end := range groups.All() {
+		if end <= last || end > len(lockKey) {
+			return prefix, ""
+		}
+		last = end
+	}
+	if last == prefix || len(groups) > maxLockGroups || !storage.GroupsLocks(c.cfg.Store) {
+		return prefix, ""
+	}
+	return prefix, groups
 }
 
 // sharingQuery answers ext.AskSharing.
@@ -31,14 +44,22 @@ func (c *Coordinator) sharingQuery(reply Replier) {
 	reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, head)
 }
 
-// share marks the rows that the lock key names only within its shared prefix.
-func (r *lockRequest) share(prefix int) {
-	if prefix == 0 {
+// share marks the rows that the lock key names only as shared, and within one group.
+func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
+	b := storage.Branch{Shared: prefix, Groups: groups}
+	if !b.Shares() {
 		return
 	}
-	r.Shared = make(map[storage.RowKey]bool)
+	r.Shared, r.Groups = make(map[storage.RowKey]bool), make(map[storage.RowKey]string)
 	_ = storage.EachRowAt(r.lockKey, func(table, pk string, offset int) error { // the store reports a bad key
-		r.Shared[storage.NewRowKey(r.resource, table, pk)] = offset < prefix
+		row := storage.NewRowKey(r.resource, table, pk)
+		group, shared := b.SharedAt(offset)
+		if earlier, named := r.Shared[row]; named {
+			shared = shared && earlier && group == r.Groups[row]
+		}
+		if r.Shared[row] = shared; group != "" {
+			r.Groups[row] = group
+		}
 		return nil
 	})
 }
@@ -50,7 +71,7 @@ func (r *reservation) checkLocks(ctx context.Context) error {
 	}
 	for i, row := range r.Rows { // a store that shares locks, or writes in order, is in memory
 		err := r.c.cfg.Store.CheckLocks(ctx, r.m.XID, r.Rows[i:i+1])
-		if held := lockHeld(err); held != nil && (held.Holder.Shared && r.Shared[row] || r.c.locks.releasing(held)) {
+		if held := lockHeld(err); held != nil && (held.Holder.Shared && r.Shared[row] && held.Holder.Group == r.Groups[row] || r.c.locks.releasing(held)) {
 			continue
 		}
 		if err != nil {

@@ -31,6 +31,8 @@ type Waiter struct {
 	Rows []storage.RowKey
 	// Shared is true for the Rows on which it needs only a shared lock.
 	Shared map[storage.RowKey]bool
+	// Groups has the lock groups of those rows. A row is shared only within one group.
+	Groups map[storage.RowKey]string
 	// Holder names the local transaction that reserves the rows, and Client its connection. Other requests have neither.
 	Holder, Client string
 	// Urgent: the caller has locked the rows in its database, so those ahead could not use their turn. It waits neither
@@ -79,7 +81,7 @@ func (r *release) followedBy(xid string) bool {
 }
 
 func (w *Waiter) sharesWith(other *Waiter, row storage.RowKey) bool {
-	return w.Shared[row] && other.Shared[row]
+	return w.Shared[row] && other.Shared[row] && w.Groups[row] == other.Groups[row]
 }
 
 type state uint8
@@ -340,7 +342,7 @@ func (q *Queue) dequeue(w *Waiter) []*Waiter {
 		drop(q.rows, row, w)
 		for _, next := range q.rows[row] {
 			heads = append(heads, next)
-			if !next.Shared[row] || w.Shared[row] { // else w may have held up a run of sharers
+			if !next.Shared[row] || w.sharesWith(next, row) { // else w may have held up a run of sharers
 				break
 			}
 		}

@@ -37,6 +37,8 @@ type database struct {
 type image struct {
 	row           int
 	before, after int64
+	// byAmount: it is the change of a counter.
+	byAmount bool
 }
 
 func newDatabase(w *world, index int) *database {
@@ -106,13 +108,13 @@ func (d *database) try(in scope, row int, delta int64, tries int, done func(bool
 			retry()
 		case d.w.chance(0.05): // the local transaction fails, or its COMMIT has no answer: Java's clients do not tell these apart
 			if d.locked[row] = false; r.BranchID%2 == 0 {
-				d.commitLocally(row, before, delta, r.BranchID)
+				d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta))
 			}
 			d.reportFailed(m, r.BranchID)
 			done(false)
 		default:
 			d.w.after(d.w.between(0, 5*time.Millisecond), d.alive(func() {
-				done(d.commitLocally(row, before, delta, r.BranchID))
+				done(d.commitLocally(row, before, delta, r.BranchID, d.isDebit(delta)))
 			}))
 		}
 	})
@@ -140,11 +142,11 @@ func (d *database) lockWait() ext.Millis {
 func (d *database) isDebit(delta int64) bool { return d.w.plan.Counters && delta < 0 }
 
 // checkPending checks that a branch builds on no change of another transaction that may still be undone, unless both
-// are debits. So no credit is spent before it commits.
-func (d *database) checkPending(row int, delta, branchID int64) {
+// change a counter in the same direction. So no credit is spent before it commits.
+func (d *database) checkPending(row int, delta, branchID int64, byAmount bool) {
 	for _, id := range slices.Sorted(maps.Keys(d.undo)) {
 		u, x := d.undo[id], d.w.truth.ids[id]
-		if u.row != row || x == d.w.truth.ids[branchID] || d.isDebit(delta) && d.isDebit(u.after-u.before) {
+		if u.row != row || x == d.w.truth.ids[branchID] || byAmount && u.byAmount && (delta < 0) == (u.after < u.before) {
 			continue
 		}
 		if r := d.w.truth.records[x]; r != nil && r.decision != commit && !r.state.Finished() {
@@ -153,7 +155,7 @@ func (d *database) checkPending(row int, delta, branchID int64) {
 	}
 }
 
-func (d *database) commitLocally(row int, before, delta, branchID int64) bool {
+func (d *database) commitLocally(row int, before, delta, branchID int64, byAmount bool) bool {
 	d.locked[row] = false
 	if d.defence[branchID] {
 		return false
@@ -161,8 +163,8 @@ func (d *database) commitLocally(row int, before, delta, branchID int64) bool {
 	if d.ended[branchID] != undecided {
 		d.w.violate("I5", "%s: branch %d commits locally after its phase two", d.name, branchID)
 	}
-	d.checkPending(row, delta, branchID)
-	d.undo[branchID] = image{row: row, before: before, after: before + delta}
+	d.checkPending(row, delta, branchID, byAmount)
+	d.undo[branchID] = image{row: row, before: before, after: before + delta, byAmount: byAmount}
 	d.rows[row] = before + delta
 	d.w.logf("%s: branch %d: row %d from %d to %d", d.name, branchID, row, before, before+delta)
 	return true
@@ -201,7 +203,7 @@ func (d *database) rollBack(branchID int64) error {
 		return nil
 	case d.locked[u.row]:
 		return errBusy
-	case d.isDebit(u.after - u.before):
+	case u.byAmount:
 		d.rows[u.row] += u.before - u.after
 		return nil
 	case d.rows[u.row] != u.after:

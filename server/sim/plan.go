@@ -75,6 +75,8 @@ type plan struct {
 	Parallel bool
 	// Counters: debits ask for shared locks, which only a log grants, and are undone by their amount.
 	Counters bool
+	// Rising: clients that reserve share their credits too, in a lock group. The others stand for older SDKs.
+	Rising bool
 	// Reserves: clients of ours queue for rows before they lock them, as the SDK does by default.
 	Reserves bool
 	// Claims: calls of services may be delivered twice, and clients of ours claim them.
@@ -125,6 +127,7 @@ func newPlan(rng *rand.Rand) plan {
 	p.Log = rng.IntN(4) == 0 || p.Log
 	p.LockWait = time.Duration(p.Transactions%3) * 500 * time.Millisecond
 	p.Counters = p.Transactions%2 == 0
+	p.Rising = p.Transactions%4 == 0
 	p.Reserves, p.Claims = rng.IntN(4) > 0, rng.IntN(4) == 0
 	if p.Log {
 		p.BackgroundFrom = rng.IntN(3)

@@ -39,11 +39,16 @@ type turn struct {
 	xid, holder string
 	// rows tells for each row whether it is shared.
 	rows map[storage.RowKey]bool
+	// group is that of the shared rows.
+	group string
 }
 
 func (w *world) turnOf(r request) turn {
 	m, e := r.message.(*protocol.GlobalLockQuery), ext.ParseReserve(r.head)
-	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}}
+	t := turn{m.XID, e.Holder, map[storage.RowKey]bool{}, ""}
+	for end, group := range e.Groups.All() { // a statement has a prefix or one group
+		e.Shared, t.group = end, group
+	}
 	for _, row := range rowKeys(m.ResourceID, m.LockKey) {
 		t.rows[row] = w.plan.Log && slices.Contains(rowKeys(m.ResourceID, m.LockKey[:e.Shared]), row)
 	}
@@ -55,7 +60,7 @@ func (t turn) conflicts(other turn) bool {
 		return false
 	}
 	for row, shares := range t.rows {
-		if otherShares, wants := other.rows[row]; wants && !(shares && otherShares) {
+		if otherShares, wants := other.rows[row]; wants && !(shares && otherShares && t.group == other.group) {
 			return true
 		}
 	}
@@ -130,6 +135,9 @@ func (r *rush) newWriter(rows []step) *transaction {
 	}
 	if w.plan.Counters && j > 0 && w.rng.IntN(8) > 0 { // most take from one counter, or they would seldom share it
 		first = step{rows[0].at, rows[0].row, -1}
+		if w.plan.Rising && w.rng.IntN(3) > 0 {
+			first.delta = 1
+		}
 	}
 	second.delta = -first.delta
 	t := &transaction{w: w, number: len(w.transactions), qiao: true, steps: []step{first, second}, wants: commit}
@@ -184,8 +192,11 @@ func (r *rush) checkExclusive(t turn) {
 	for _, row := range slices.Sorted(maps.Keys(t.rows)) {
 		switch held := w.truth.holder(t.xid, row); {
 		case held == nil:
-		case held.Shared && t.rows[row]:
+		case held.Shared && t.rows[row] && held.Group == t.group:
 			w.reach("a row is shared")
+			if t.group != "" {
+				w.reach("credits share a row")
+			}
 		case w.plan.Log && !held.Shared && w.truth.about(held.XID).asked[commit]:
 			w.reach("a commit hands its row off")
 		default:

@@ -29,6 +29,8 @@ type statement struct {
 	xid   string
 	row   int
 	delta int64
+	// rises: it credits a counter that its service has declared "up".
+	rises bool
 	// other is the lock key of a second row that it only locks, or empty.
 	other string
 	// explicit: the application has begun the local transaction, and reads the other row after it has changed the first.
@@ -55,6 +57,8 @@ func (d *database) execute(in scope, row int, delta int64, done func(bool)) {
 	s := d.newStatement(in.xid, row, done)
 	s.mark, s.holder = in.mark, s.holder+in.mark
 	s.delta, s.explicit = delta, w.rng.IntN(2) == 0
+	// In an ordered rush nobody may upgrade a lock, as a credit and a debit of one row would.
+	s.rises = w.plan.Rising && delta > 0 && (w.rush == nil || !w.rush.ordered)
 	if other := w.rng.IntN(min(len(d.rows), 3)); w.rng.IntN(2) == 0 && other != row && w.rush.allowsOther(d, other) {
 		s.other = lockKey(other)
 	}
@@ -111,6 +115,14 @@ func (s *statement) shared(key string) int {
 	return len(lockKey(s.row))
 }
 
+// groups are those of one of its lock keys. Some get lost, as they do at an older node.
+func (s *statement) groups(key string) (groups protocol.LockGroups) {
+	if key == s.other || !s.rises || s.d.w.rush == nil && s.d.w.chance(0.1) {
+		return ""
+	}
+	return groups.With(len(lockKey(s.row)), "balance")
+}
+
 func (s *statement) timeLeft() time.Duration { return max(s.deadline-s.d.w.now, 0) }
 
 // hint tells the coordinator whether the statement keeps its local lock if it has to wait.
@@ -130,7 +142,7 @@ func (s *statement) ask(key string, head ext.Head, answered func(lockable bool))
 }
 
 func (s *statement) reserve(key string, wait time.Duration, answered func(granted bool)) {
-	s.ask(key, ext.Reserve{Holder: s.holder, Wait: ext.MillisOf(wait), Shared: s.shared(key)}.Head(), answered)
+	s.ask(key, ext.Reserve{Holder: s.holder, Wait: ext.MillisOf(wait), Shared: s.shared(key), Groups: s.groups(key)}.Head(), answered)
 }
 
 func (s *statement) release(scope string) {
@@ -196,7 +208,7 @@ func (s *statement) orFail(next func()) func(bool) {
 func (s *statement) register() {
 	d := s.d
 	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: s.allRows(), ApplicationData: s.hint()}
-	e := ext.Register{RequestKey: s.holder, Wait: ext.MillisOf(0), Shared: s.shared(m.LockKey)}
+	e := ext.Register{RequestKey: s.holder, Wait: ext.MillisOf(0), Shared: s.shared(m.LockKey), Groups: s.groups(m.LockKey)}
 	if s.explicit {
 		e.Wait = ext.MillisOf(holdWait)
 	}
@@ -205,7 +217,7 @@ func (s *statement) register() {
 		switch {
 		case r != nil && r.Code == protocol.ResultSuccess:
 			s.locked = false
-			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID))
+			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, s.rises || d.isDebit(s.delta)))
 		case hadTurn:
 			d.w.violate("queue", "%s had its turn at %s, and its registration failed: %+v", s.xid, m.LockKey, r)
 			s.fail()

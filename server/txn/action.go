@@ -44,7 +44,7 @@ var (
 		st.batch.Add = append(st.batch.Add, storage.Branch{
 			ID: e.ID, Type: e.Type, Status: status,
 			ResourceID: e.ResourceID, ClientID: e.ClientID,
-			LockKey: e.LockKey, Locked: m.locks && storage.NamesRows(e.LockKey), Shared: e.Shared,
+			LockKey: e.LockKey, Locked: m.locks && storage.NamesRows(e.LockKey), Shared: e.Shared, Groups: e.Groups,
 			ApplicationData: e.ApplicationData, RegisteredAt: st.now, RequestKey: e.RequestKey,
 		})
 		st.changed = true

@@ -31,8 +31,9 @@ type Register struct {
 	ApplicationData string
 	// RequestKey, when not empty, marks a registration that may be repeated.
 	RequestKey string
-	// Shared is storage.Branch.Shared.
+	// Shared and Groups are as in storage.Branch.
 	Shared int
+	Groups protocol.LockGroups
 	// Claim: the branch only records that the delivery ApplicationData runs the request RequestKey. The reply to any
 	// other delivery has no branch id.
 	Claim bool

@@ -43,6 +43,8 @@ type Hello struct {
 	Process string `json:"process"`
 	// SharedLocks: the node reads entries and snapshots with shared row locks.
 	SharedLocks bool `json:"sharedLocks,omitempty"`
+	// LockGroups: it also reads those with named lock groups.
+	LockGroups bool `json:"lockGroups,omitempty"`
 	// Applied is the last entry that the node has applied, and HasLeader reports whether it leads or has just heard
 	// from a leader. Earlier releases send neither.
 	Applied   uint64 `json:"applied,omitempty"`

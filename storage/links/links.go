@@ -77,12 +77,12 @@ type Peer struct {
 	Member
 	// Away is nil if it has answered, and the connection lasts. Otherwise it tells why not, and Excludes whether the node knows that
 	// this one is no member of the cluster. The other fields are of the last answer that was no refusal.
-	Away        error
-	Excludes    bool
-	ID          uint64
-	Log         string
-	Duty        Duty
-	SharedLocks bool
+	Away                    error
+	Excludes                bool
+	ID                      uint64
+	Log                     string
+	Duty                    Duty
+	SharedLocks, LockGroups bool
 	// Calls counts the connections that it has to this node.
 	Calls int
 }

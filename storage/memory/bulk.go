@@ -42,7 +42,7 @@ func hash(row string) uint64 { return maphash.String(seed, row) }
 // the lock key says.
 func (l *lockTable) isBulk(b *storage.Branch) bool {
 	size := len(b.LockKey)
-	if size < l.bulkFrom || b.Shared > 0 {
+	if size < l.bulkFrom || b.Shares() {
 		return false
 	}
 	compared := 0 // of two bulks, the rows of the smaller one are looked up in the other

@@ -100,7 +100,8 @@ func (c *content) checkLocks(t *txn, b *storage.Batch) error {
 			continue
 		}
 		err := storage.EachRowAt(branch.LockKey, func(name, pk string, offset int) error {
-			return c.locks.conflict(t, branch.ResourceID, name, pk, offset < branch.Shared)
+			group, shared := branch.SharedAt(offset)
+			return c.locks.conflict(t, branch.ResourceID, name, pk, group, shared)
 		})
 		if err != nil {
 			return err

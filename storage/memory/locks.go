@@ -57,8 +57,8 @@ func place(resource, name, pk string) (table, string) {
 }
 
 // conflict answers *storage.LockHeld when a row belongs to another transaction than t, which is nil before it begins.
-// A request for a shared lock ignores the shared locks of others.
-func (l *lockTable) conflict(t *txn, resource, name, pk string, shared bool) error {
+// A request for a shared lock ignores the shared locks of its group.
+func (l *lockTable) conflict(t *txn, resource, name, pk, group string, shared bool) error {
 	at, row := place(resource, name, pk)
 	here := l.tables[at]
 	if here == nil {
@@ -66,7 +66,7 @@ func (l *lockTable) conflict(t *txn, resource, name, pk string, shared bool) err
 	}
 	owner := here.owner(row)
 	if owner == nil || owner == t {
-		if other, held := here.sharers[row].other(t); held && !shared {
+		if other, held := here.sharers[row].other(t); held && (!shared || other.Group != group) {
 			return &storage.LockHeld{Key: storage.NewRowKey(resource, name, pk), Holder: other}
 		}
 		return nil
@@ -103,8 +103,8 @@ func (l *lockTable) acquire(t *txn, b *storage.Branch) {
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // was checked
 		at, row := place(b.ResourceID, name, pk)
 		here := l.at(at)
-		if offset < b.Shared {
-			l.acquireShared(here, row, sharer{t, b.ID})
+		if group, shared := b.SharedAt(offset); shared {
+			l.acquireShared(here, row, sharer{t, b.ID, group})
 			return nil
 		}
 		h, held := here.rows[row]
@@ -150,7 +150,7 @@ func (l *lockTable) release(b *storage.Branch) {
 		if here == nil {
 			return nil
 		}
-		if offset < b.Shared {
+		if _, shared := b.SharedAt(offset); shared {
 			l.releaseShared(here, row, b.ID)
 			l.dropIfEmpty(at, here)
 			return nil
@@ -207,7 +207,8 @@ func (l *lockTable) names(b *storage.Branch, at table, row string) (found bool) 
 	}
 	_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error { // was checked
 		one, key := place(b.ResourceID, name, pk)
-		found = found || one == at && key == row && offset >= b.Shared
+		_, shared := b.SharedAt(offset)
+		found = found || one == at && key == row && !shared
 		return nil
 	})
 	return found
@@ -223,7 +224,7 @@ func (s *Store) CheckLocks(ctx context.Context, xid string, rows []storage.RowKe
 	t, _ := s.find(xid)
 	for _, key := range rows {
 		resource, name, pk := key.Split()
-		if err := s.locks.conflict(t, resource, name, pk, false); err != nil {
+		if err := s.locks.conflict(t, resource, name, pk, "", false); err != nil {
 			return err
 		}
 	}

@@ -11,11 +11,12 @@ import (
 type sharer struct {
 	txn    *txn
 	branch int64
+	group  string
 }
 
 func (s sharer) lock() storage.Lock {
 	l := lockOf(s.txn, s.branch)
-	l.Shared = true
+	l.Shared, l.Group = true, s.group
 	return l
 }
 
@@ -26,18 +27,29 @@ func (all sharers) find(branch int64) (int, bool) {
 	return slices.BinarySearchFunc(all, branch, func(s sharer, id int64) int { return cmp.Compare(s.branch, id) })
 }
 
-// other returns the first holder that does not belong to t.
+// other returns the first holder that does not belong to t, with the group of all such holders.
 func (all sharers) other(t *txn) (storage.Lock, bool) {
-	for _, s := range all {
-		if s.txn != t {
-			return s.lock(), true
+	i := slices.IndexFunc(all, func(s sharer) bool { return s.txn != t })
+	if i < 0 {
+		return storage.Lock{}, false
+	}
+	l := all[i].lock()
+	for _, s := range all[i+1:] {
+		if s.txn != all[i].txn { // only a sole holder can be in several groups
+			break
+		}
+		if s.group != l.Group {
+			l.Group = storage.SeveralGroups
 		}
 	}
-	return storage.Lock{}, false
+	return l, true
 }
 
 // SharesLocks implements storage.LockSharer.
 func (s *Store) SharesLocks() bool { return true }
+
+// GroupsLocks implements storage.LockGrouper.
+func (s *Store) GroupsLocks() bool { return true }
 
 func (l *lockTable) acquireShared(here *tableLocks, row string, s sharer) {
 	if i, held := here.sharers[row].find(s.branch); !held {
@@ -46,6 +58,8 @@ func (l *lockTable) acquireShared(here *tableLocks, row string, s sharer) {
 		}
 		here.sharers[row] = slices.Insert(here.sharers[row], i, s)
 		l.count++
+	} else if own := &here.sharers[row][i]; own.group != s.group {
+		own.group = storage.SeveralGroups
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"pgregory.net/rapid"
 
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -16,13 +17,14 @@ type heldLock struct {
 	xid    string
 	row    storage.RowKey
 	shared bool
+	group  string
 }
 
 func locksOf(x string, branches []storage.Branch) (all []heldLock) {
 	for _, b := range branches {
 		_ = storage.EachRowAt(b.LockKey, func(name, pk string, offset int) error {
-			if b.Locked {
-				all = append(all, heldLock{x, storage.NewRowKey(b.ResourceID, name, pk), offset < b.Shared})
+			if group, shared := b.SharedAt(offset); b.Locked {
+				all = append(all, heldLock{x, storage.NewRowKey(b.ResourceID, name, pk), shared, group})
 			}
 			return nil
 		})
@@ -31,7 +33,15 @@ func locksOf(x string, branches []storage.Branch) (all []heldLock) {
 }
 
 func (c heldLock) conflicts(other heldLock) bool {
-	return c.row == other.row && c.xid != other.xid && !(c.shared && other.shared)
+	return c.row == other.row && c.xid != other.xid && !(c.shared && other.shared && c.group == other.group)
+}
+
+// ungrouped drops the groups, as a branch that has a row in several is listed once.
+func ungrouped(locks []heldLock) (all []heldLock) {
+	for _, l := range locks {
+		all = append(all, heldLock{l.xid, l.row, l.shared, ""})
+	}
+	return all
 }
 
 // The lock table answers as the stored branches say, also after a snapshot is restored.
@@ -49,6 +59,7 @@ func TestSharedLocksFollowTheBranches(t *testing.T) {
 			key := rapid.SampledFrom([]string{"t:1", "t:2", "t:1,2", "t:1,1", "t:2;u:1"}).Draw(t, "rows")
 			b := register(state.Global.ID, state.Revision, 100-branch, key)
 			b.Add[0].Shared = rapid.SampledFrom([]int{len(key), 3, 0}).Draw(t, "shared")
+			b.Add[0].Groups = rapid.SampledFrom([]protocol.LockGroups{"", "", "7:a", "7:a", "3:a", "3:a,7:b"}).Draw(t, "groups")
 			if len(state.Branches) > 0 && rapid.Bool().Draw(t, "removes") {
 				b.Add, b.Remove = nil, []int64{rapid.SampledFrom(state.Branches).Draw(t, "branch").ID}
 			}
@@ -69,11 +80,11 @@ func TestSharedLocksFollowTheBranches(t *testing.T) {
 			}))
 			var listed []heldLock
 			require.NoError(t, s.ScanLocks(ctx, func(row storage.RowKey, l storage.Lock) bool {
-				listed = append(listed, heldLock{l.XID, row, l.Shared})
+				listed = append(listed, heldLock{l.XID, row, l.Shared, l.Group})
 				return true
 			}))
-			require.Subset(t, held, listed)
-			require.Subset(t, listed, held)
+			require.Subset(t, ungrouped(held), ungrouped(listed))
+			require.Subset(t, ungrouped(listed), ungrouped(held))
 			require.EqualValues(t, len(listed), s.Stats().Locks)
 			require.Equal(t, len(held) == 0, len(s.locks.tables) == 0)
 		}

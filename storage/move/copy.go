@@ -135,11 +135,12 @@ func (c *copier) checkExclusive(ctx context.Context) error {
 
 // checkSharedLocks refuses a source with shared row locks if the destination cannot keep them.
 func (c *copier) checkSharedLocks(ctx context.Context) (refused error) {
-	if storage.SharesLocks(c.to.Movable) {
+	shares, groups := storage.SharesLocks(c.to.Movable), storage.GroupsLocks(c.to.Movable)
+	if shares && groups {
 		return nil
 	}
 	err := c.from.Scan(ctx, 0, func(s storage.State) bool {
-		if slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return b.Shared > 0 }) {
+		if slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return b.Shared > 0 && !shares || b.Groups != "" && !groups }) {
 			refused = storage.Unfit("transaction " + s.XID + " has debited a counter, and the destination cannot keep shared " +
 				"row locks: start a server on the source, let such transactions end, and copy again")
 		}

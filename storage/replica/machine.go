@@ -28,8 +28,8 @@ type Machine struct {
 	// backgroundFrom and spawn are set by ApplyInBackground.
 	backgroundFrom int
 	spawn          func(func())
-	// exclusiveOnly: another node might not read shared locks.
-	exclusiveOnly atomic.Bool
+	// exclusiveOnly: another node might not read shared locks. ungrouped: the same for named lock groups.
+	exclusiveOnly, ungrouped atomic.Bool
 
 	batches, entries, applied atomic.Uint64
 	leads                     atomic.Pointer[Leadership]

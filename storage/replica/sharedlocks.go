@@ -10,24 +10,35 @@ import (
 // on under a leader that has never heard from a node that is down.
 const noteSharedLocks = "cluster shared locks"
 
+// noteLockGroups records the same for named lock groups.
+const noteLockGroups = "cluster lock groups"
+
 // SharesLocks implements storage.LockSharer.
 func (m *Machine) SharesLocks() bool { return !m.exclusiveOnly.Load() }
 
 // SharesLocks implements storage.LockSharer.
 func (l *Leadership) SharesLocks() bool { return l.machine.SharesLocks() }
 
-// allReadSharedLocks reports whether every member has said so.
-func (v *View) allReadSharedLocks() bool {
+// GroupsLocks implements storage.LockGrouper.
+func (m *Machine) GroupsLocks() bool { return !m.ungrouped.Load() }
+
+// GroupsLocks implements storage.LockGrouper.
+func (l *Leadership) GroupsLocks() bool { return l.machine.GroupsLocks() }
+
+func readsSharedLocks(p links.Peer) bool { return p.SharedLocks }
+func readsLockGroups(p links.Peer) bool  { return p.LockGroups }
+
+// allMembers reports whether every member has said that it reads a format.
+func (v *View) allMembers(reads func(links.Peer) bool) bool {
 	for _, m := range v.members() {
-		if !slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.Name == m.Name && p.SharedLocks }) {
+		if !slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.Name == m.Name && reads(p) }) {
 			return false
 		}
 	}
 	return len(v.Wanted) > 0
 }
 
-// sharesLocks reports whether a leader may write shared locks. A node that was downgraded since the note ends that:
-// it would stop at the first such entry.
-func (v *View) sharesLocks() bool {
-	return v.sharingNoted && !slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.ID != 0 && !p.SharedLocks })
+// downgraded reports whether a node is known not to read a format. It would stop at the first such entry.
+func (v *View) downgraded(reads func(links.Peer) bool) bool {
+	return slices.ContainsFunc(v.peers, func(p links.Peer) bool { return p.ID != 0 && !reads(p) })
 }

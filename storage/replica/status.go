@@ -98,9 +98,11 @@ func (s *Store) currentView() View {
 			v.Names[id] = n.Value
 		}
 	}
-	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().number(), SharedLocks: true})
+	v.peers = append(s.links.Peers(), links.Peer{Member: c.self(), ID: s.Identity().number(), SharedLocks: true, LockGroups: true})
 	v.sharingNoted = s.state.Note(noteSharedLocks, "") != ""
-	s.exclusiveOnly.Store(!v.sharesLocks())
+	v.groupsNoted = s.state.Note(noteLockGroups, "") != ""
+	s.ungrouped.Store(!v.groupsNoted || v.downgraded(readsLockGroups))
+	s.exclusiveOnly.Store(!v.sharingNoted || v.downgraded(readsSharedLocks))
 	for _, p := range v.peers {
 		leads := p.ID == now.Leader && p.ID != 0 || p.Name == v.Names[now.Leader]
 		if leads && (p.Name != c.Self || now.Leads != nil) {

@@ -32,6 +32,7 @@ type View struct {
 	leader  Member       // zero when nobody is known to lead
 
 	sharingNoted bool // the log has noteSharedLocks
+	groupsNoted  bool // the log has noteLockGroups
 }
 
 func (v *View) wants(name string) bool {
@@ -96,7 +97,10 @@ func (v *View) missingNotes(cluster string) (notes []storage.Note) {
 			name(id, m.Name)
 		}
 	}
-	if !v.sharingNoted && v.allReadSharedLocks() {
+	if !v.groupsNoted && v.allMembers(readsLockGroups) {
+		notes = append(notes, storage.Note{Kind: noteLockGroups, Value: "1"})
+	}
+	if !v.sharingNoted && v.allMembers(readsSharedLocks) {
 		notes = append(notes, storage.Note{Kind: noteSharedLocks, Value: "1"})
 	}
 	return notes

@@ -11,6 +11,7 @@ import (
 //
 //   - no change is lost or doubled, and each transaction took effect as a whole or not at all;
 //   - nobody changes a row between the change of another transaction and the decision on it;
+//   - payments into an account may be pending together, and so may those out of it, but not both;
 //   - a plain read shows what is committed, and perhaps changes of one open transaction;
 //   - a locked read shows only what was committed before the read returned;
 //   - with kept reads alone, transactions are strictly serializable.
@@ -22,6 +23,7 @@ func Check(h History) []Anomaly {
 	c.decide()
 	c.lists()
 	c.balances()
+	c.directions()
 	c.reads()
 	c.found = append(c.found, c.order.circles(h.Transactions)...)
 	return c.found
@@ -262,4 +264,30 @@ func (c *checker) ownAppends(reader writer, s Step, seen int) bool {
 		}
 	}
 	return true
+}
+
+// directions finds payments that were made while an opposite one was pending. Only a transaction that committed is known
+// to have held its locks until it asked for that.
+func (c *checker) directions() {
+	payments := map[string][]writer{}
+	for i, t := range c.history.Transactions {
+		for j, s := range t.Steps {
+			if s.Kind == Pay && s.End != 0 {
+				payments[s.Row] = append(payments[s.Row], writer{i, j})
+			}
+		}
+	}
+	for _, row := range slices.Sorted(maps.Keys(payments)) {
+		for _, first := range payments[row] {
+			t, pending := c.transaction(first.transaction), c.step(first)
+			for _, second := range payments[row] {
+				s := c.step(second)
+				if t.Outcome == Committed && second.transaction != first.transaction &&
+					(s.Number < 0) != (pending.Number < 0) && pending.End < s.Begin && s.End < t.Asked {
+					c.report(OppositePayments, "transaction %d changed %s by %d while %d of transaction %d was pending",
+						c.transaction(second.transaction).ID, row, s.Number, pending.Number, t.ID)
+				}
+			}
+		}
+	}
 }

@@ -95,6 +95,9 @@ const (
 	WrongBalance  = "wrong balance"
 	WrongHistory  = "wrong history"
 
+	// An account had pending payments in both directions.
+	OppositePayments = "opposite payments"
+
 	// What was read shows it.
 	AbortedRead      = "aborted read (G1a)"
 	IntermediateRead = "intermediate read (G1b)"

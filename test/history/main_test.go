@@ -75,10 +75,12 @@ func TestHistory(t *testing.T) {
 		testLong(t)
 		return
 	}
-	t.Parallel()
+	if *release == "" {
+		t.Parallel()
+	}
 	r := newRun(t, *seed, 45, sqlite(t, "SQLite"), database{"MariaDB", "mysql", testenv.MariaDB(t)},
 		database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", testenv.PostgreSQL(t)})
-	r.coordinate(testenv.Qiao(t, quick...))
+	r.upgradeFrom(buildRelease(t), func() { r.coordinate(testenv.Qiao(t, quick...)) })
 	r.start(2, 4)
 	r.work("kill coordinator 1", "kill service 1")
 	require.Empty(t, r.end())
@@ -104,6 +106,7 @@ func testLong(t *testing.T) {
 	maria, mariaDSN := testenv.OwnMariaDB(t)
 	postgres, postgresDSN := testenv.OwnPostgreSQL(t)
 	redis := testenv.Redis(t)
+	older := []programs{{}, buildRelease(t)}
 	kinds := []struct {
 		name  string
 		start func(*testing.T) []*testenv.Coordinator
@@ -120,7 +123,7 @@ func testLong(t *testing.T) {
 				database{"MySQL", "mysql", testenv.MySQL(t)}, database{"PostgreSQL", "pgx", postgresDSN})
 			kind := kinds[int(round)%len(kinds)]
 			t.Log("coordinators: ", kind.name)
-			r.coordinate(kind.start(t)...)
+			r.upgradeFrom(older[round%2], func() { r.coordinate(kind.start(t)...) })
 			r.start(3, 4)
 			for name, server := range map[string]*testenv.Server{"MariaDB": maria, "PostgreSQL": postgres} {
 				r.strikes["kill "+name] = func() {

@@ -83,6 +83,8 @@ func lists(commits int) int { return (commits/listsChange + 2) * listsInUse }
 type planner struct {
 	random    *rand.Rand
 	databases int
+	// rising: its credits take the place of debits.
+	rising bool
 	// next is the id of the next transaction.
 	next int64
 }
@@ -125,6 +127,9 @@ func (p *planner) plan(committed int) plan {
 	}
 	if p.random.IntN(3) == 0 {
 		amount := 1 + p.random.Int64N(100)
+		if p.rising {
+			amount = -amount
+		}
 		pay := func(account int, n int64) part {
 			number++
 			return part{

@@ -5,6 +5,7 @@ package history
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -50,12 +51,15 @@ type run struct {
 	// strikes are what may happen to the processes, by name.
 	strikes map[string]func()
 	entries map[int64]entry
+	// older is the release of the last process, and of each coordinator until it is first killed.
+	older programs
 }
 
 // process is one of the application's, over all its lives.
 type process struct {
 	child.Process
 	service service
+	program string
 	history *bufio.Reader
 	partial []byte // the line that is being written
 	// committed are its transactions that have committed.
@@ -120,7 +124,7 @@ func (r *run) launch(p *process) {
 	require.NoError(r.t, err)
 	path := p.service.History + ".service"
 	require.NoError(r.t, os.WriteFile(path, text, 0o600))
-	p.Command = []string{os.Args[0], "-service", path}
+	p.Command = []string{cmp.Or(p.program, os.Args[0]), "-service", path}
 	require.NoError(r.t, p.Start(r.t.Context()))
 }
 
@@ -162,13 +166,18 @@ func (r *run) add(clients int) *process {
 	return p
 }
 
-// start starts processes of the application, which may be struck. Every other one has LockReads.
+// start starts processes of the application, which may be struck. Every other one has LockReads, and the first has
+// balances that go up.
 func (r *run) start(processes, clients int) {
 	r.t.Helper()
 	for i := range processes {
 		p := r.add(clients)
 		if i%2 == 1 {
 			p.service.Isolation = datasource.LockReads
+		}
+		p.service.Rising = i == 0
+		if i == processes-1 {
+			p.program = r.older.service
 		}
 		p.Address = testenv.FreeAddress(r.t)
 		p.service.Listen = p.Address

@@ -39,6 +39,8 @@ type service struct {
 	// Lockless: the coordinator hears of no row locks.
 	Lockless  bool
 	Isolation datasource.Isolation
+	// Rising: it declares that balances go up, unlike the other processes.
+	Rising bool
 }
 
 // entry is a line of the file: a transaction that begins, or one that has ended.
@@ -74,8 +76,12 @@ func (s service) serve(ctx context.Context, done <-chan struct{}) (err error) {
 		coordinator = lockless{coordinator}
 	}
 	clients := session{client: c, databases: s.Databases, isolation: s.Isolation}
+	counters := "account.balance"
+	if s.Rising {
+		counters += " up"
+	}
 	for _, d := range s.Databases {
-		handle, err := datasource.Open(ctx, coordinator, datasource.Config{Driver: d.Driver, DSN: d.DSN, Counters: "account.balance", Isolation: s.Isolation})
+		handle, err := datasource.Open(ctx, coordinator, datasource.Config{Driver: d.Driver, DSN: d.DSN, Counters: counters, Isolation: s.Isolation})
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.Name, err)
 		}
@@ -109,7 +115,7 @@ func (s service) work(ctx context.Context, clients *session, log io.Writer) erro
 		all.Go(func() {
 			p := planner{
 				random:    rand.New(rand.NewPCG(s.Seed, uint64(s.Life*s.Clients+i))),
-				databases: len(s.Databases), next: int64((s.Life*s.Clients + i) * mostTransactions),
+				databases: len(s.Databases), rising: s.Rising, next: int64((s.Life*s.Clients + i) * mostTransactions),
 			}
 			for committed.Load() < int64(s.Commits) && failures[i] == nil {
 				if begun.Add(1) > mostTransactions {

@@ -89,7 +89,7 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 	require.NoError(t, err)
 	_, err = move.Copy(t.Context(), found.State, to, move.Options{Source: "a sample", Now: found.LastAt.UnixMilli()})
 	require.NoError(t, err)
-	require.Eventually(t, to.SharesLocks, patience, 10*time.Millisecond)
+	require.Eventually(t, to.GroupsLocks, patience, 10*time.Millisecond)
 	last, err := to.LastID(t.Context())
 	require.NoError(t, err)
 	for id := last + 1; id <= last+10; id++ {
@@ -104,7 +104,7 @@ func fillSample(t *testing.T, from string, to *replica.Store) {
 		}}))
 		require.NoError(t, to.Apply(t.Context(), &storage.Batch{XID: x, Revision: 1, At: at, Add: []storage.Branch{{
 			ID: id + 100, Status: protocol.BranchRegistered, ResourceID: "jdbc:mysql://127.0.0.1:3306/release", ClientID: "release-app:127.0.0.1:1",
-			LockKey: "t_counter:1;t_later:" + x, Locked: true, Shared: len("t_counter:1"),
+			LockKey: "t_counter:1;t_tally:1;t_later:" + x, Locked: true, Shared: len("t_counter:1"), Groups: "21:sold",
 		}}}))
 	}
 }

@@ -1,8 +1,9 @@
 // Package counter decides which changes are debits of counters, and computes their undo. It does no I/O. DESIGN.md
-// explains why such changes may share a row.
+// explains why such changes may share a row. The debit of a counter that is declared "up" is an increment.
 package counter
 
 import (
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,7 +20,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 	case t.Unshared != "":
 		return t.Unshared
 	case !slices.ContainsFunc(st.Deltas, func(d sqlparse.Delta) bool { return isCounter(t, d.Column) }):
-		return "it is not of the form UPDATE table SET counter = counter - amount"
+		return "it is not of the form UPDATE table SET counter = counter - amount, or + amount for one declared up"
 	case st.Limit.SQL != "" && st.OrderBy.SQL != "":
 		return "its ORDER BY and LIMIT may choose rows by pending debits"
 	}
@@ -32,19 +33,65 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 			return "it also assigns " + column
 		}
 		amount, err := strconv.ParseFloat(given(deltas[0].Amount), 64)
-		if err != nil || amount == 0 || (amount > 0) != deltas[0].Minus {
+		if deltas[0].Minus {
+			amount = -amount
+		}
+		switch up := rises(t, column); {
+		case up && (err != nil || amount < 0):
+			return "it does not add a positive amount to " + column + ", which is declared up"
+		case !up && (err != nil || amount >= 0):
 			return "it does not take a positive amount from " + column
 		}
 		deltas = deltas[1:]
 	}
 	for _, c := range st.Conditions {
-		for _, name := range slices.Concat(c.Upper, c.Other) {
+		for _, name := range slices.Concat(c.Mirror(t.Rising).Upper, c.Other) {
+			if rises(t, name) {
+				return "its WHERE tests " + name + " for more than an upper bound"
+			}
 			if isCounter(t, name) || isTimestamp(t, name) {
 				return "its WHERE tests " + name + " for more than a lower bound"
 			}
 		}
 	}
 	return ""
+}
+
+// Threshold reports whether an UPDATE is for rows whose counters have reached a limit, as with WHERE n <= 0. If it
+// misses a row, it would also miss it without the pending debits.
+func Threshold(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) bool {
+	hasCounter := func(names []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return isCounter(t, name) })
+	}
+	limits, unexplained := 0, 0
+	for _, c := range st.Conditions {
+		switch c = c.Mirror(t.Rising); {
+		case hasCounter(c.Lower) || hasCounter(c.Other):
+			unexplained++
+		case hasCounter(c.Upper):
+			limits++
+		}
+	}
+	for _, e := range st.Equalities {
+		if isCounter(t, e.Column) && !rises(t, e.Column) && len(e.Values) == 1 && given(e.Values[0]) == "0" {
+			limits, unexplained = limits+1, unexplained-1
+		}
+	}
+	return t.Unshared == "" && limits > 0 && unexplained == 0
+}
+
+// Group names the lock group of a table's debits. All SDKs must agree on it: see ext.Register.
+func Group(t *schema.Table) string {
+	names := make([]string, len(t.Rising))
+	for i, name := range t.Rising {
+		names[i] = url.QueryEscape(name)
+	}
+	slices.Sort(names)
+	return strings.Join(names, "&")
+}
+
+func rises(t *schema.Table, column string) bool {
+	return slices.ContainsFunc(t.Rising, func(name string) bool { return strings.EqualFold(name, column) })
 }
 
 func isCounter(t *schema.Table, column string) bool {

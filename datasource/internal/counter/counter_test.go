@@ -80,15 +80,7 @@ func TestDebitsAndOtherAccessExcludeEachOther(t *testing.T) {
 }
 
 // mayDebit reports whether another order gets row 1.
-func (s *shop) mayDebit() bool {
-	o := s.begin()
-	defer o.rollback()
-	_, err := s.db.ExecContext(o.ctx, stamped)
-	if err != nil {
-		require.ErrorIs(s, err, tm.ErrLockConflict)
-	}
-	return err == nil
-}
+func (s *shop) mayDebit() bool { return !s.conflicts(stamped) }
 
 // keepsRestocks checks that the rollback of a debit keeps what a plain connection has added.
 func (s *shop) keepsRestocks() {

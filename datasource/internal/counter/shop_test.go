@@ -130,14 +130,22 @@ func (o order) exec(statement string, args ...any) order {
 // inTx runs statements in one local transaction.
 func (o order) inTx(statements ...string) order {
 	o.Helper()
-	tx, err := o.db.BeginTx(o.ctx, nil)
-	require.NoError(o, err)
-	for _, statement := range statements {
-		_, err := tx.ExecContext(o.ctx, statement)
-		require.NoError(o, err, statement)
-	}
-	require.NoError(o, tx.Commit())
+	require.NoError(o, o.tryTx(statements...), "%q", statements)
 	return o
+}
+
+func (o order) tryTx(statements ...string) error {
+	tx, err := o.db.BeginTx(o.ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	for _, statement := range statements {
+		if _, err := tx.ExecContext(o.ctx, statement); err != nil {
+			return err
+		}
+	}
+	return tx.Commit()
 }
 
 // debited reports whether the order has a record that only this SDK reads.

@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/undo"
 )
 
-// Mark turns the entry of an UPDATE into an undo.Debit, if its images show only lowered counters and new timestamps.
+// Mark turns the entry of an UPDATE into an undo.Debit, if its images show only debited counters and new timestamps.
 // It reports whether it did.
 func Mark(t *schema.Table, e *undo.Entry) bool {
 	after, err := image.Matching(t, e.After, e.Before)
@@ -31,7 +31,7 @@ func Mark(t *schema.Table, e *undo.Entry) bool {
 				if f.Value != nil {
 					rows[i][j].Value = nil
 				}
-			case !isCounter(t, f.Name) || !exact || amount.Sign() < 0:
+			case !isCounter(t, f.Name) || !exact || amount.Sign() != 0 && (amount.Sign() < 0) != rises(t, f.Name):
 				return false
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
@@ -55,7 +56,15 @@ func (j *journal) lockDebit(t *schema.Table, rows image.Image) error {
 	if !j.shares {
 		return j.locks.Add(t, rows)
 	}
-	return cmp.Or(j.shared.Add(t, rows), j.useCounters(t, rows, debited))
+	if j.shared == nil {
+		j.shared = map[string]*image.Locks{}
+	}
+	group := counter.Group(t)
+	if j.shared[group] == nil {
+		locks := j.source.EmptyLocks
+		j.shared[group] = &locks
+	}
+	return cmp.Or(j.shared[group].Add(t, rows), j.useCounters(t, rows, debited))
 }
 
 // protectRead ends the sharing of the rows of a locking read.
@@ -74,7 +83,7 @@ func (s *step) protectRead(ctx context.Context, t *schema.Table, rows image.Imag
 	if err := locks.Add(t, rows); err != nil || locks.Empty() {
 		return err
 	}
-	return s.tx.locker.hold(ctx, keyOf("", locks.String()))
+	return s.tx.locker.hold(ctx, lockKey{text: locks.String()})
 }
 
 // debitedEarlier returns those of the rows that other branches, in whichever process, may have debited.

@@ -79,12 +79,19 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
 	e.Strategy, e.RoundTrips = strings.Join(stages, ", then "), roundTrips(s, steps)
-	if debit, fallback := s.Debit(); debit {
+	const unshared = "they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release"
+	if debit, fallback := s.Debit(); debit && len(s.Targets[0].Table.Rising) > 0 {
+		e.Strategy += ", as a change of counters"
+		e.Notes = append(e.Notes, "its locks are shared with services that declare the same counters of the table as up ("+
+			strings.Join(s.Targets[0].Table.Rising, ", ")+"), and a rollback reverses the amount", unshared)
+	} else if debit {
 		e.Strategy += ", as a debit"
-		e.Notes = append(e.Notes, "its locks are shared with other debits, and a rollback adds the amount back",
-			"they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release")
+		e.Notes = append(e.Notes, "its locks are shared with other debits, and a rollback adds the amount back", unshared)
 	} else if fallback != "" {
 		e.Notes = append(e.Notes, "no debit of a counter, so its locks are exclusive: "+fallback)
+	}
+	if s.Threshold() {
+		e.Notes = append(e.Notes, "it waits for pending changes of counters only if it matches their row")
 	}
 	return e, err
 }

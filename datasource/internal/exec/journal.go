@@ -27,8 +27,9 @@ type journal struct {
 	source  *Source
 	xid     string
 	entries []undo.Entry
-	// locks are exclusive, and shared are those of debits.
-	locks, shared image.Locks
+	// locks are exclusive, and shared are those of debits, by lock group.
+	locks  image.Locks
+	shared map[string]*image.Locks
 	// debits means that the current statement is planned as a debit, and shares that it may take shared locks.
 	debits, shares bool
 	// counterRows says how the transaction has used rows with counters.

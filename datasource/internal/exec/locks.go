@@ -64,7 +64,7 @@ func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err erro
 	}
 	err = l.holding(ctx, l.tx.scope.XID, keys, func(wait time.Duration) (err error) {
 		id, err = l.source.Coordinator.RegisterBranch(ctx, rm.Registration{
-			XID: l.tx.scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared,
+			XID: l.tx.scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared, Groups: keys.groups,
 			ApplicationData: data, RequestKey: l.holder(), HoldsLocks: !l.tx.implicit, Wait: wait,
 		})
 		return err

@@ -30,6 +30,8 @@ type step struct {
 	refusedByCache bool
 	// changed means that the application's statement has run. Any error from then on leaves changes without images.
 	changed bool
+	// expectsMiss means that it is a threshold update that has reserved its rows only in shared mode.
+	expectsMiss bool
 	// lockedByRead names the rows of a locking read.
 	lockedByRead lockKey
 	// written is what the server has counted for it, if countsWrites.
@@ -85,6 +87,9 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 		}
 	} else {
 		result, err = s.runStrategy(ctx)
+	}
+	if err == nil && s.expectsMiss {
+		err = s.tx.locker.queueIfMatched(ctx, s)
 	}
 	if err == nil && writes && s.touchesRows() && s.tx.locker.triesFirst() {
 		err = s.tx.locker.tryReserve(ctx, s.journal.lockKey())

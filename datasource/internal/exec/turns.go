@@ -37,7 +37,7 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 		return nil
 	}
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, rm.Reservation{
-		XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared,
+		XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared, Groups: keys.groups,
 		Holder: l.holder(), Wait: wait, HoldsLocks: !l.canLetGo(),
 	})
 	if errors.Is(err, rm.ErrLockConflict) && ctx.Err() == nil {
@@ -69,7 +69,7 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 		return err
 	}
 	if canWait(err) {
-		if l.tx.journal.lockKey().shared > 0 {
+		if len(l.tx.journal.shared) > 0 {
 			l.source.suspendSharing(err)
 		}
 		l.timedOut = fmt.Errorf("waited %v for global locks: %w", time.Since(began).Round(time.Millisecond), err)
@@ -86,6 +86,9 @@ func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 	}
 	locks := l.source.EmptyLocks
 	_ = locks.Add(s.Targets[0].Table, s.KnownRows()) // recording reports it, if there is such a row
+	if err := s.predictMiss(ctx, &locks); err != nil {
+		return err
+	}
 	if l.canLetGo() {
 		return l.tryReserve(ctx, s.lockKey(&locks))
 	}

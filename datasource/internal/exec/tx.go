@@ -86,7 +86,7 @@ func (c *Conn) begin(ctx context.Context, t *Tx) error {
 // open begins the database's transaction, or defers that to the first statement.
 func (t *Tx) open(ctx context.Context) error {
 	c := t.conn
-	t.journal = journal{source: c.source, xid: t.scope.XID, locks: c.source.EmptyLocks, shared: c.source.EmptyLocks}
+	t.journal = journal{source: c.source, xid: t.scope.XID, locks: c.source.EmptyLocks}
 	c.state.pathKnown = c.state.pathKnown && !c.caps.TransactionalSettings
 	switch p := c.session.pipeline(); {
 	case t.locksDatabase():

@@ -72,13 +72,15 @@ func (l *locker) replaceGrants(ctx context.Context, first int, instead ...grant)
 	earlier := slices.Clip(l.grants[:start])
 	l.grants, l.reserved, l.key = nil, nil, ""
 	l.tx.used = true // it keeps its locks in the database
-	var shared, exclusive []string
+	var shared []groupKey
+	var exclusive []string
 	for i, g := range kept {
 		kept[i].holder = l.holder()
-		shared = slices.AppendSeq(shared, tablesOf(g.keys.text[:g.keys.shared]))
-		exclusive = slices.AppendSeq(exclusive, tablesOf(g.keys.text[g.keys.shared:]))
+		parts, rest := g.keys.split()
+		shared = append(shared, parts...)
+		exclusive = slices.AppendSeq(exclusive, tablesOf(rest))
 	}
-	if keys := keyOf(strings.Join(shared, ";"), strings.Join(exclusive, ";")); keys.text == "" {
+	if keys := keyOf(shared, strings.Join(exclusive, ";")); keys.text == "" {
 		kept = nil
 	} else {
 		_ = l.reserve(ctx, keys, 0) // without it, the registration decides

@@ -15,11 +15,20 @@ func (p Plan) Debit() (ok bool, fallback string) {
 		case t.View != nil || p.Statement.Joined != nil || p.Strategy == WritableCTE:
 			return false, "it goes through a view, a join or a WITH clause"
 		default:
-			fallback = counter.Fallback(t.Table, t.Statement, func(v sqlparse.Value) string {
-				return dialect.Text(dialect.Plain(p.Given(v)))
-			})
+			fallback = counter.Fallback(t.Table, t.Statement, p.givenText)
 			return fallback == "", fallback
 		}
 	}
 	return false, ""
 }
+
+// Threshold reports whether the statement is an UPDATE that waits for pending debits only if it matches their row.
+func (p Plan) Threshold() bool {
+	if len(p.Targets) != 1 || p.LocksOnly || p.Statement.Kind != sqlparse.Update || p.Statement.Joined != nil || p.Strategy == WritableCTE {
+		return false
+	}
+	t := p.Targets[0]
+	return len(t.Table.Counters) > 0 && t.View == nil && counter.Threshold(t.Table, t.Statement, p.givenText)
+}
+
+func (p Plan) givenText(v sqlparse.Value) string { return dialect.Text(dialect.Plain(p.Given(v))) }

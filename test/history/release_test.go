@@ -1,0 +1,51 @@
+//go:build linux
+
+package history
+
+import (
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+var release = flag.String("release", "", "`commit` whose coordinators and SDK take part; in the long form, with odd seeds")
+
+// programs are those of a release. The zero value stands for the working tree.
+type programs struct{ coordinator, service string }
+
+func buildRelease(t *testing.T) programs {
+	if *release == "" {
+		return programs{}
+	}
+	tree := t.TempDir()
+	for _, command := range [][]string{
+		{"git", "-C", "../..", "archive", "--output", filepath.Join(tree, "tree.tar"), *release},
+		{"tar", "-C", tree, "-xf", filepath.Join(tree, "tree.tar")},
+		{"go", "-C", tree, "build", "-trimpath", "./cmd/qiao"},
+		{"go", "-C", tree, "test", "-c", "-trimpath", "-vet=off", "./test/history"},
+	} {
+		out, err := exec.CommandContext(t.Context(), command[0], command[1:]...).CombinedOutput()
+		require.NoError(t, err, "%s\n%s", command, out)
+	}
+	return programs{filepath.Join(tree, "qiao"), filepath.Join(tree, "history.test")}
+}
+
+// upgradeFrom has start launch coordinators of a release. Each comes back as this version when it is killed.
+func (r *run) upgradeFrom(older programs, start func()) {
+	if r.older = older; older.coordinator == "" {
+		start()
+		return
+	}
+	current, link := testenv.QiaoProgram(r.t), filepath.Join(r.t.TempDir(), "qiao")
+	require.NoError(r.t, os.Symlink(older.coordinator, link))
+	r.t.Setenv(testenv.QiaoVariable, link)
+	start()
+	require.NoError(r.t, os.Remove(link))
+	require.NoError(r.t, os.Symlink(current, link))
+}
