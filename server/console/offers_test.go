@@ -63,6 +63,12 @@ func consequences(t *testing.T) string {
 			})
 		}
 	}
+	add(&storage.State{
+		XID: "127.0.0.1:8091:1", Revision: 2,
+		Global: storage.Global{ID: 1, Status: protocol.StatusRollbackFailed, Evidence: "branch 2 at 2026-01-02T03:04:05Z: " +
+			protocol.BranchPhaseTwoRollbackFailedUnretryable.String() + " dirty\n\t" + `qiao-rows-v1 {"rows":[{}],"undone":true}`},
+		Branches: []storage.Branch{{ID: 2, Type: protocol.TypeAT, Status: protocol.BranchRegistered, ResourceID: "db"}},
+	})
 	delete(seen, "")
 	text, err := json.Marshal(slices.Collect(maps.Keys(seen)))
 	require.NoError(t, err)

@@ -12,6 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -262,6 +263,7 @@ func (c *globalTx) rollbackBranch(b rm.Branch, mayStop bool) (finished bool) {
 	if mayStop {
 		before = c.read(c.subject)
 	}
+	b.ApplicationData = ext.BranchChecked.AddTo(b.ApplicationData) // nobody else writes, so no row may count as already undone
 	status, err := pick(c.generator, &c.coordinator, &c.other).resource.Rollback(context.Background(), b)
 	if status == protocol.BranchPhaseTwoRollbacked {
 		return true
