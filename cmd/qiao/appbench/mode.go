@@ -44,8 +44,8 @@ func Modes(cfg *client.Config) []Mode {
 		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
 		{Name: "floor", About: "AT's images and undo records written by hand, no coordinator", Baseline: true, Open: openFloor},
 		{Name: "at", About: "AT with default settings", Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
-		{Name: "at-counter", About: "AT with stock.n declared as a counter", Only: []string{"hot-counter", "flash-sale"},
-			Open: withDataSource(cfg, func(c *datasource.Config, _ *Workload) { c.Counters = "stock.n" })},
+		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "shop"},
+			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] })},
 		{Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns", Only: []string{"small-pool", "small-pool-tx"},
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.MaxConns, w.MaxOpenConns = w.MaxOpenConns, 0 })},
 		{Name: "xa", About: "XA with default settings; not on SQLite",
@@ -71,8 +71,8 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 		source := datasource.Config{Driver: s.Driver}
 		configure(&source, &s.Workload)
 		p, err := s.Open(func(_, dsn string) (*sql.DB, error) {
-			if source.DSN = dsn; dsn != s.DSN[0] {
-				source.Counters = "" // the stock is in the first database
+			if source.DSN = dsn; dsn != s.DSN[0] && source.Counters != "" {
+				source.Counters = s.Workload.counters[1]
 			}
 			return datasource.Open(ctx, c.RM(), source)
 		})

@@ -52,7 +52,7 @@ func TestEveryModeBalancesTheBooks(t *testing.T) {
 	for _, database := range databases {
 		t.Run(database.name, func(t *testing.T) {
 			t.Parallel()
-			o := tenOrders(t, Server{database.driver, database.start(t)}, "flash-sale")
+			o := tenOrders(t, Server{database.driver, database.start(t)}, "shop")
 			o.Modes = allModes(t)
 			report, err := Run(t.Context(), o)
 			require.NoError(t, err)

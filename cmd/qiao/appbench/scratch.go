@@ -31,7 +31,7 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 	if s.Driver == "sqlite" {
 		dir, err := os.MkdirTemp(s.DSN, "qiao-bench-")
 		file := url.URL{Path: filepath.ToSlash(filepath.Join(dir, "bench.db"))}
-		const options = "?_txlock=immediate&_pragma=busy_timeout(60000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)"
+		const options = "?_txlock=immediate&_pragma=busy_timeout(60000)&_pragma=journal_mode(WAL)&_pragma=synchronous(OFF)&_pragma=foreign_keys(1)"
 		return "file:" + file.EscapedPath() + options, func() error { return os.RemoveAll(dir) }, err
 	}
 	name := "qiao_bench_" + strings.ToLower(rand.Text()[:12])

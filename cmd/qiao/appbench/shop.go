@@ -6,62 +6,52 @@ import (
 	"time"
 )
 
-// shop describes orders that take an item from the stock in one database, pause, and insert a row in the other.
-type shop struct {
-	items int64
-	pause time.Duration
-	pool  int
-	// declines rolls every tenth order back.
-	declines bool
-	// ships returns to the first database, so an order needs a connection there while it holds the item's lock.
-	ships      bool
-	autocommit bool
-}
+const (
+	shopItems   = 1000
+	paymentCall = 100 * time.Millisecond
+)
 
-func (s shop) workload(name, about string) Workload {
-	const columns = "id BIGINT PRIMARY KEY, item BIGINT NOT NULL"
+// shop has the schema of a small shop on a busy day. Every order buys the best seller and one other item, credits the
+// only merchant, and holds all of that during its payment call.
+func shop() Workload {
 	return Workload{
-		Name: name, About: about, Callers: defaultCallers, MaxOpenConns: s.pool, generate: s.order,
-		tables: []table{counters("stock", s.items), {1, "orders", columns, 0, nil}, {0, "shipments", columns, 0, nil}},
-		// Weighted by id, so that a change of the wrong row shows.
-		accounts: []account{{0, "stock", "n * id"}, {1, "orders", "id"}, {0, "shipments", "id"}},
-	}
-}
-
-func (s shop) order(id int64, random *rand.Rand) Order {
-	item := 1 + random.Int64N(s.items)
-	o := Order{Declined: s.declines && id%10 == 0, amounts: []int64{-item, id, 0}}
-	add := func(database int, statement Statement, pause time.Duration) {
-		o.Steps = append(o.Steps, Step{database, []Statement{statement}, s.autocommit, pause})
-	}
-	add(0, takeItem(item), s.pause)
-	add(1, rowOf("orders", "id = ?", id).insert("id, item", item), 0)
-	if s.ships {
-		add(0, rowOf("shipments", "id = ?", id).insert("id, item", item), 0)
-		o.amounts[2] = id
-	}
-	return o
-}
-
-func takeItem(item int64) Statement {
-	return rowOf("stock", "id = ?", item).update("n = n - 1", "n = n + 1")
-}
-
-func counters(name string, rows int64) table {
-	return table{0, name, "id BIGINT PRIMARY KEY, n BIGINT NOT NULL", rows,
-		func(i int64) string { return fmt.Sprintf("%d, 1000000000", i+1) }}
-}
-
-// twoRows has all writers take two rows in the same order, so only a rollback could cause a deadlock.
-func twoRows() Workload {
-	count := rowOf("tally", "id = ?", int64(1)).update("n = n + 1", "n = n - 1")
-	steps := []Step{{Statements: []Statement{takeItem(1), count}}}
-	return Workload{
-		Name: "two-rows", About: "4 callers, 2 hot rows in one local transaction, 10 % declined", Callers: 4,
-		tables:   []table{counters("stock", 1), counters("tally", 1)},
-		accounts: []account{{0, "stock", "n"}, {0, "tally", "n"}},
-		generate: func(id int64, _ *rand.Rand) Order {
-			return Order{Steps: steps, Declined: id%10 == 0, amounts: []int64{-1, 1}}
+		Name: "shop", About: "order lines, a best seller, a merchant, pause 100 ms, 10 % declined",
+		Callers: defaultCallers, generate: shopOrder,
+		counters: [2]string{"stock.n, stock.sold up", "merchant.balance up"},
+		tables: []table{
+			{0, "stock", "id BIGINT PRIMARY KEY, n BIGINT NOT NULL CHECK (n >= 0), sold BIGINT NOT NULL",
+				shopItems, func(i int64) string { return fmt.Sprintf("%d, 1000000000, 0", i+1) }},
+			{0, "orders", "id BIGINT PRIMARY KEY, total BIGINT NOT NULL", 0, nil},
+			{0, "order_line", `order_id BIGINT, item BIGINT, quantity BIGINT NOT NULL, PRIMARY KEY (order_id, item),
+				FOREIGN KEY (order_id) REFERENCES orders (id), FOREIGN KEY (item) REFERENCES stock (id)`, 0, nil},
+			{1, "merchant", "id BIGINT PRIMARY KEY, balance BIGINT NOT NULL", 1, func(int64) string { return "1, 0" }},
 		},
+		accounts: []account{
+			{0, "stock", "n * id"}, {0, "stock", "sold * id"}, {0, "order_line", "quantity * item"},
+			{0, "orders", "id"}, {0, "orders", "total"}, {1, "merchant", "balance"},
+		},
+	}
+}
+
+func shopOrder(id int64, random *rand.Rand) Order {
+	var goods []Statement
+	var sold, total int64
+	for _, item := range []int64{2 + random.Int64N(shopItems-1), 1} { // all orders lock in descending sequence
+		n := 1 + random.Int64N(3)
+		sold, total = sold+n*item, total+n*price(item)
+		// The stock comes first: in InnoDB the line's foreign key would take a shared lock, and even plain SQL deadlocks.
+		goods = append(goods,
+			rowOf("stock", "id = ?", item).update("n = n - ?, sold = sold + ?", "n = n + ?, sold = sold - ?", n, n),
+			rowOf("order_line", "order_id = ? AND item = ?", id, item).insert("order_id, item, quantity", n))
+	}
+	order := rowOf("orders", "id = ?", id).insert("id, total", total)
+	credit := rowOf("merchant", "id = ?", int64(1)).update("balance = balance + ?", "balance = balance - ?", total)
+	return Order{
+		Steps: []Step{
+			{Database: 0, Statements: append([]Statement{order}, goods...)},
+			{Database: 1, Statements: []Statement{credit}, Pause: paymentCall},
+		},
+		Declined: id%10 == 0,
+		amounts:  []int64{-sold, sold, sold, id, total, total},
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"database/sql"
 	"errors"
+	"slices"
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/rm/tcc"
@@ -60,12 +61,16 @@ func stepAction(p Pools, w Workload) fence.Action[stepID] {
 	}
 }
 
-// inverses keeps the sequence of the statements: they commute, and a cancel then locks rows as the tries do.
+// inverses keeps the sequence of the updates: they commute, and a cancel then locks rows as the tries do. It deletes in
+// reverse, children before their parents.
 func inverses(statements []Statement) (undo []Statement) {
 	for _, s := range statements {
 		if s.isUpdate() {
 			undo = append(undo, Statement{SQL: s.inverse, Args: s.Args})
-		} else if !s.isQuery() {
+		}
+	}
+	for _, s := range slices.Backward(statements) {
+		if !s.isUpdate() && !s.isQuery() {
 			undo = append(undo, Statement{SQL: "DELETE FROM " + s.row.table + " WHERE " + s.row.where, Args: s.row.key})
 		}
 	}

@@ -18,6 +18,8 @@ type Workload struct {
 
 	tables   []table
 	accounts []account
+	// counters are the declarations of the mode at-counter, for each database.
+	counters [2]string
 	generate func(id int64, random *rand.Rand) Order
 }
 
@@ -48,15 +50,16 @@ const defaultCallers = 32
 func Workloads() []Workload {
 	const call = 5 * time.Millisecond
 	return []Workload{
-		shop{items: 10_000}.workload("uncontended", "10,000 items, no pause"),
-		shop{items: 1, pause: call, declines: true}.workload("flash-sale", "1 item, pause 5 ms, 10 % declined"),
-		shop{items: 10, pause: call, declines: true}.workload("bestsellers", "10 items, pause 5 ms, 10 % declined"),
-		shop{items: 100, pause: 150 * time.Millisecond}.workload("slow-call", "100 items, pause 150 ms"),
-		shop{items: 1, pause: call, pool: 10, ships: true, autocommit: true}.workload("small-pool",
+		sale{items: 10_000}.workload("uncontended", "10,000 items, no pause"),
+		sale{items: 1, pause: call, declines: true}.workload("flash-sale", "1 item, pause 5 ms, 10 % declined"),
+		sale{items: 10, pause: call, declines: true}.workload("bestsellers", "10 items, pause 5 ms, 10 % declined"),
+		sale{items: 100, pause: 150 * time.Millisecond}.workload("slow-call", "100 items, pause 150 ms"),
+		sale{items: 1, pause: call, pool: 10, ships: true, autocommit: true}.workload("small-pool",
 			"1 item, pause 5 ms, 10 connections, a third statement, autocommit"),
-		shop{items: 1, pause: call, pool: 10, ships: true}.workload("small-pool-tx", "small-pool with explicit transactions"),
-		shop{items: 1, pause: call}.workload("hot-counter", "1 item, pause 5 ms"),
+		sale{items: 1, pause: call, pool: 10, ships: true}.workload("small-pool-tx", "small-pool with explicit transactions"),
+		sale{items: 1, pause: call}.workload("hot-counter", "1 item, pause 5 ms"),
 		twoRows(),
+		shop(),
 		tpcc("new-order", "TPC-C's New-Order, 1 % declined", newOrder),
 		tpcc("payment", "TPC-C's Payment", payment),
 		tpcc("tpcc", "New-Order and Payment in turn", newOrder, payment),

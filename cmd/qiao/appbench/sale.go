@@ -1,0 +1,67 @@
+package appbench
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
+
+// sale describes orders that take an item from the stock in one database, pause, and insert a row in the other.
+type sale struct {
+	items int64
+	pause time.Duration
+	pool  int
+	// declines rolls every tenth order back.
+	declines bool
+	// ships returns to the first database, so an order needs a connection there while it holds the item's lock.
+	ships      bool
+	autocommit bool
+}
+
+func (s sale) workload(name, about string) Workload {
+	const columns = "id BIGINT PRIMARY KEY, item BIGINT NOT NULL"
+	return Workload{
+		Name: name, About: about, Callers: defaultCallers, MaxOpenConns: s.pool, generate: s.order, counters: [2]string{"stock.n"},
+		tables: []table{counters("stock", s.items), {1, "orders", columns, 0, nil}, {0, "shipments", columns, 0, nil}},
+		// Weighted by id, so that a change of the wrong row shows.
+		accounts: []account{{0, "stock", "n * id"}, {1, "orders", "id"}, {0, "shipments", "id"}},
+	}
+}
+
+func (s sale) order(id int64, random *rand.Rand) Order {
+	item := 1 + random.Int64N(s.items)
+	o := Order{Declined: s.declines && id%10 == 0, amounts: []int64{-item, id, 0}}
+	add := func(database int, statement Statement, pause time.Duration) {
+		o.Steps = append(o.Steps, Step{database, []Statement{statement}, s.autocommit, pause})
+	}
+	add(0, takeItem(item), s.pause)
+	add(1, rowOf("orders", "id = ?", id).insert("id, item", item), 0)
+	if s.ships {
+		add(0, rowOf("shipments", "id = ?", id).insert("id, item", item), 0)
+		o.amounts[2] = id
+	}
+	return o
+}
+
+func takeItem(item int64) Statement {
+	return rowOf("stock", "id = ?", item).update("n = n - 1", "n = n + 1")
+}
+
+func counters(name string, rows int64) table {
+	return table{0, name, "id BIGINT PRIMARY KEY, n BIGINT NOT NULL", rows,
+		func(i int64) string { return fmt.Sprintf("%d, 1000000000", i+1) }}
+}
+
+// twoRows has all writers take two rows in the same order, so only a rollback could cause a deadlock.
+func twoRows() Workload {
+	count := rowOf("tally", "id = ?", int64(1)).update("n = n + 1", "n = n - 1")
+	steps := []Step{{Statements: []Statement{takeItem(1), count}}}
+	return Workload{
+		Name: "two-rows", About: "4 callers, 2 hot rows in one local transaction, 10 % declined", Callers: 4,
+		tables:   []table{counters("stock", 1), counters("tally", 1)},
+		accounts: []account{{0, "stock", "n"}, {0, "tally", "n"}},
+		generate: func(id int64, _ *rand.Rand) Order {
+			return Order{Steps: steps, Declined: id%10 == 0, amounts: []int64{-1, 1}}
+		},
+	}
+}
