@@ -28,6 +28,7 @@ type Client struct {
 	pool      *pool
 	phaseTwo  *dispatcher
 	hazards   reporter
+	leases    leases
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]
@@ -80,6 +81,9 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	claim.Serve(running, branches{c}.claim)
 	c.spawn(func() { c.watchNodes(running) })
 	c.spawn(func() { c.tm.Probe(running) })
+	if cfg.TM.RollbackIfGone {
+		c.spawn(func() { c.keepAlive(running) })
+	}
 	if f := cfg.centre; f != nil {
 		f.changed = c.setTimeouts
 		c.spawn(func() { f.follower.Run(running) })

@@ -273,7 +273,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 // registerResources registers resources with the node. An empty list announces the
 // resource manager.
 func (c *Client) registerResources(ctx context.Context, l *link, ids []string) error {
-	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed))}
+	hello := ext.Hello{Capabilities: ext.Extended | ext.Client.If(l.can.Has(ext.Listed)) | ext.CanKeepAlive.If(c.cfg.TM.RollbackIfGone)}
 	if l.qiao() {
 		c.describeDatabases(&hello, ids)
 	}

@@ -26,7 +26,7 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	check := txlabel.CheckOf(ctx)
 	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
-		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked}.Head(),
+		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil}.Head(),
 	})
 	if err != nil {
 		return "", err
@@ -39,6 +39,9 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
 	check.Answered, check.Verdict = true, ext.ParseVerdict(answer.Head)
+	if check.KeepAliveUntil != nil {
+		t.c.leases.add(lease{result.XID, time.Now(), check.KeepAliveUntil})
+	}
 	return result.XID, nil
 }
 

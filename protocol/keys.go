@@ -25,6 +25,7 @@ const (
 	HeadGroup        = "qiao-group"
 	HeadHTTP         = "qiao-http"
 	HeadHazard       = "qiao-hazard"
+	HeadKeepAlive    = "qiao-keep-alive"
 	HeadHolder       = "qiao-holder"
 	HeadLate         = "qiao-late"
 	HeadLeaving      = "qiao-leaving"

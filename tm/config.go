@@ -14,6 +14,10 @@ type Config struct {
 	// transaction rolls back with ErrMismatch if it has work that its function does not know of, such as that of a call
 	// which a proxy has repeated. It needs Qiao's coordinator. See docs/checked.md.
 	Checked bool
+	// RollbackIfGone has the coordinator roll back an undecided transaction of Run when it has not heard from this
+	// process for five seconds, so that a killed service does not keep rows locked until the time-out. A process that
+	// a debugger has stopped counts as gone, too. Seata's coordinator ignores the setting. See docs/transactions.md.
+	RollbackIfGone bool
 	// Hooks are called for every transaction that the Manager begins.
 	Hooks []Hook
 	// OnFailure, if not nil, is called on the caller's goroutine for every transaction that did not begin, or did not

@@ -124,7 +124,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	if end, ok := ctx.Deadline(); ok {
 		longest = max(time.Until(end.Add(afterDeadline)), afterDeadline)
 	}
-	tx, err := m.beginCapped(ctx, opts, longest)
+	tx, err := m.beginCapped(ctx, opts, longest, m.cfg.RollbackIfGone)
 	if err != nil {
 		return nil, err
 	}

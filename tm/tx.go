@@ -157,7 +157,7 @@ type Tx struct {
 // must Commit or Rollback it. A failed Begin leaves nothing behind that a
 // time-out would not end, so it may be retried.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
-	t, err := m.beginCapped(ctx, opts, math.MaxInt64)
+	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +169,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 }
 
 // beginCapped is Begin with an upper limit on the time-out, for a transaction that nobody can commit later.
-func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration) (*Tx, error) {
+func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
 		timeout = time.Duration(m.timeout.Load())
@@ -187,7 +187,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 		manager: m, name: opts.Name, key: opts.BusinessKey, timeout: timeout,
 		exit: func(error) {}, hooks: slices.Concat(m.cfg.Hooks, opts.Hooks),
 	}
-	if err := m.begin(ctx, t); err != nil {
+	if err := m.begin(ctx, t, keepAlive); err != nil {
 		err = fmt.Errorf("begin global transaction %q: %w", opts.Name, err)
 		m.failed(ctx, BeginFailed, t.info(), err)
 		t.complete(ctx, err)
@@ -196,7 +196,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 	return t, nil
 }
 
-func (m *Manager) begin(ctx context.Context, t *Tx) error {
+func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	if err := m.refusal(ctx); err != nil {
 		return err
 	}
@@ -208,14 +208,17 @@ func (m *Manager) begin(ctx context.Context, t *Tx) error {
 		t.exit = exit
 	}
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
-	t.started = time.Now()
+	t.started, t.ended = time.Now(), make(chan struct{})
 	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}}
+	if keepAlive {
+		check.KeepAliveUntil = t.ended
+	}
 	x, err := m.coordinator.Begin(check.With(txlabel.Key.With(ctx, t.key)), t.name, t.timeout)
 	m.degrade.record(ctx, err)
 	if err != nil {
 		return err
 	}
-	t.xid, t.work, t.ended = x, inflight.OpenChecked(x, m.cfg.Checked), make(chan struct{})
+	t.xid, t.work = x, inflight.OpenChecked(x, m.cfg.Checked)
 	if m.cfg.IgnoreRunningCalls {
 		t.work.IgnoreCalls()
 	}

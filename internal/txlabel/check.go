@@ -9,6 +9,8 @@ import (
 // Check accompanies a begin or a commit. The client sends the request's part, and fills in the answer's.
 type Check struct {
 	ext.Commit
+	// KeepAliveUntil, if a begin has it, is closed when the transaction needs no more keep-alives.
+	KeepAliveUntil <-chan struct{}
 	// Answered is false if the outcome is unknown, or known only from a status query.
 	Answered bool
 	ext.Verdict

@@ -20,6 +20,7 @@ const (
 	CanHTTP                                 // The node serves transactions over HTTP. Only other nodes are told.
 	CanInquire                              // The client answers an Inquiry.
 	CanReport                               // The node serves ReportHazard.
+	CanKeepAlive                            // The client sends KeepAlive, and is disconnected after 4 seconds of silence. A node that opens a Link relays it.
 
 	// Extended means that the peer reads head maps.
 	Extended
@@ -27,7 +28,7 @@ const (
 	Listed
 )
 
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive"}
 
 // What this release supports.
 const (

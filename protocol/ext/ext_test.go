@@ -67,6 +67,8 @@ var examples = []example{
 	golden(ParseCommit, Commit{}, ""),
 	golden(ParseVerdict, Verdict{Compared: true}, "qiao-compared=1"),
 	golden(ParseVerdict, Verdict{true, "why", HazardOrphan}, "qiao-compared=1&qiao-mismatch=why&qiao-hazard=orphan-branch"),
+	golden(ParseKeepAlive, KeepAlive{"a:8091:42"}, "qiao-keep-alive=a:8091:42"),
+	golden(ParseBegin, Begin{KeepAlive: true}, "qiao-keep-alive=1"),
 	golden(ParseReportHazard, ReportHazard{HazardLateWrite, "why", 3}, "qiao-hazard=late-write&qiao-cause=why&qiao-count=3"),
 	golden(ParseReportHazard, ReportHazard{Kind: HazardLostXID, Count: 1}, "qiao-hazard=lost-xid"),
 	golden(ParseRollback, Rollback{"timeout", true}, "qiao-cause=timeout&qiao-late=1"),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -19,12 +20,13 @@ const (
 	OpReserve      Op = protocol.HeadReserve
 	OpCheckTables  Op = protocol.HeadTables
 	OpReportHazard Op = protocol.HeadHazard
+	OpKeepAlive    Op = protocol.HeadKeepAlive
 	OpCheckRows    Op = ""
 )
 
 // OpOf returns the operation of a lock query.
 func OpOf(h Head) Op {
-	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpReportHazard} {
+	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpReportHazard, OpKeepAlive} {
 		if h[string(op)] != "" {
 			return op
 		}
@@ -153,6 +155,23 @@ func ParseReportHazard(h Head) ReportHazard {
 	n, _ := parseNumber(h[protocol.HeadCount], 32)
 	return ReportHazard{HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCause], max(int(n), 1)}
 }
+
+// GoneAfter is the length of the lease that a KeepAlive grants.
+const GoneAfter = 5 * time.Second
+
+// KeepAlive says that the initiator of transactions still runs. Each may be rolled back once 5 seconds pass without
+// another. The request has no XID, resource or rows, so older nodes take it for an empty CheckRows. Send it twice a second
+// to every connected node of Qiao, and ignore the answer. Nodes on a shared store relay it to each other.
+type KeepAlive struct {
+	// The XIDs, separated by spaces.
+	XIDs string `head:"qiao-keep-alive"`
+}
+
+// Head encodes e.
+func (e KeepAlive) Head() Head { return put(nil, protocol.HeadKeepAlive, e.XIDs) }
+
+// ParseKeepAlive decodes h.
+func ParseKeepAlive(h Head) KeepAlive { return KeepAlive{h[protocol.HeadKeepAlive]} }
 
 // CheckRows is Seata's own lock query. The answer is lockable unless another transaction holds one of the rows, which a
 // Conflict then names.

@@ -17,7 +17,7 @@ type Link struct {
 	Meant string `head:"qiao-meant"`
 	// That node's name in a cluster, where it may know itself by another address.
 	Member string `head:"qiao-member"`
-	// The answer has the list. Without one, the flag `qiao-http` stands for `http`; nodes with a list send it too.
+	// The request lists only `keep-alive`, and the answer has the node's list. Without one, the flag `qiao-http` stands for `http`; nodes with a list send it too.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities,qiao-http"`
 }
 

@@ -11,16 +11,19 @@ type Begin struct {
 	Idempotency string `head:"qiao-claim"`
 	// The transaction will be committed as a checked one. Go on only if the answer has a Verdict.
 	Checked bool `head:"qiao-checked"`
+	// The begin counts as the transaction's first KeepAlive.
+	KeepAlive bool `head:"qiao-keep-alive"`
 }
 
 // Head encodes e.
 func (e Begin) Head() Head {
-	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked))
+	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked),
+		protocol.HeadKeepAlive, flagText(e.KeepAlive))
 }
 
 // ParseBegin decodes h.
 func ParseBegin(h Head) Begin {
-	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != ""}
+	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != "", h[protocol.HeadKeepAlive] != ""}
 }
 
 // Commit is on GlobalCommit.

@@ -105,6 +105,9 @@ type Conn struct {
 	lastID  int32
 	pending map[int32]*call
 	queue   queue
+
+	// unheard and readIdle are the durations of Unheard and LimitReadIdle.
+	unheard, readIdle atomic.Int64
 }
 
 // New takes over nc and starts the connection's goroutines. Whoever calls New

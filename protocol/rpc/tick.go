@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -35,8 +36,9 @@ func (c *Conn) tick() {
 				owing = 0
 			}
 			c.checkLiveness(silent == 0, owing)
-			if c.o.ReadIdle > 0 && unheard >= c.o.ReadIdle {
-				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), c.o.ReadIdle))
+			c.unheard.Store(int64(unheard))
+			if limit := cmp.Or(time.Duration(c.readIdle.Load()), c.o.ReadIdle); limit > 0 && unheard >= limit {
+				c.Close(fmt.Errorf("%w: %v, the limit is %v", ErrIdle, silent.Round(time.Millisecond), limit))
 				return
 			}
 			// Who writes and hears nothing asks, too: answers may take longer than ReadIdle.
@@ -74,6 +76,14 @@ func (c *Conn) checkLiveness(heard bool, owing time.Duration) {
 // process or its machine stalls, or is gone. A request may still be carried out, and its answer may still come. When
 // something is received, the peer is not silent any more, and there is another channel.
 func (c *Conn) Silent() <-chan struct{} { return c.silence.Load().begun }
+
+// Unheard returns for how long nothing has been received, without the time for which this process has stalled.
+func (c *Conn) Unheard() time.Duration { return time.Duration(c.unheard.Load()) }
+
+// LimitReadIdle lowers Options.ReadIdle to d, or sets it if there is none.
+func (c *Conn) LimitReadIdle(d time.Duration) {
+	c.readIdle.Store(int64(min(d, cmp.Or(c.o.ReadIdle, d))))
+}
 
 // idle watches a counter of bytes. Reading the clock here and not at every
 // message is what makes its grain that of the ticker.

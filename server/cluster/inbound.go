@@ -24,6 +24,7 @@ type Guest struct {
 	mesh *Mesh
 	conn *rpc.Conn
 	node string
+	can  ext.Capabilities
 	// callers is the connection's reader's.
 	callers callers
 
@@ -49,7 +50,7 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		Refuse(conn, r, err)
 		return nil
 	}
-	g := &Guest{mesh: m, conn: conn, node: from, callers: make(callers), channels: make(map[uint64]*peers.Channel)}
+	g := &Guest{mesh: m, conn: conn, node: from, can: hello.Capabilities, callers: make(callers), channels: make(map[uint64]*peers.Channel)}
 	m.mu.Lock()
 	old := m.guests[from]
 	m.guests[from] = g

@@ -49,6 +49,8 @@ type Config struct {
 	// Arbiter, on a shared store, forwards a request to the node that keeps the reservations of all nodes. It returns
 	// false, and does nothing, if that is this one. It does not block.
 	Arbiter func(from Caller, m protocol.Message, head map[string]string, done func(protocol.Message, map[string]string, error)) bool
+	// MissesKeepAlives, on a shared store, reports whether clients may be at a node that does not relay their keep-alives.
+	MissesKeepAlives func() bool
 	// Recorder, if not nil, learns of the transactions that this Coordinator ends.
 	Recorder Recorder
 	// Hazards is the node's record of hazards. Without it they are only logged.
@@ -139,6 +141,8 @@ type Coordinator struct {
 	parked parked
 	late   timeOuts
 	stats  counters
+
+	initiators initiators
 
 	// near: the store is read without waiting.
 	near bool

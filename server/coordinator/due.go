@@ -143,6 +143,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	now := c.nowMillis()
 	c.answerOverdue(now)
 	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2) // half of them a little early, not all late
+	c.rollBackAbandoned()
 	c.logConditions()
 	d := &c.due
 	if now < d.looked.Load()-setBackMillis {

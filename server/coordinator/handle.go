@@ -109,6 +109,8 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 			c.release(from, m.XID, head, reply)
 		case ext.OpReserve:
 			c.reserve(from, m, head, reply)
+		case ext.OpKeepAlive:
+			c.keepAlive(from, ext.ParseKeepAlive(head), reply)
 		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
 		default:
@@ -140,6 +142,9 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 		Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
 	}}
+	if more.KeepAlive {
+		b.lease = new(from.lease())
+	}
 	c.enqueue(b.event.XID, &b.event, b)
 }
 
@@ -150,6 +155,7 @@ type beginRequest struct {
 	qiao    bool
 	http    bool
 	checked bool
+	lease   *initiatorLease
 	asked   time.Time
 	reply   Replier
 }
@@ -166,6 +172,9 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 	if result.Code == protocol.ResultSuccess {
 		c.stats.begun.Add(1)
 		result.XID = b.event.XID
+		if b.lease != nil { // only now, as the store may have taken long
+			c.initiators.renew(result.XID, *b.lease)
+		}
 		b.reply(result, ext.Verdict{Compared: b.checked}.Head())
 		return
 	}

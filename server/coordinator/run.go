@@ -315,6 +315,7 @@ func (l *lane) release() {
 			case txn.Send:
 				l.sendPhaseTwo(e, f.at)
 			case txn.Decided:
+				l.c.initiators.forget(l.xid)
 				l.c.locks.decided(l.xid, e.Status)
 				moved = true
 				late := isLate(r.call.event, e.Status)

@@ -266,7 +266,7 @@ func (s *coordinatorServer) decide(ctx context.Context, opened Opened, address s
 	if opened.Node != nil {
 		s.joinCluster(opened.Node, base, address)
 	} else {
-		base.Arbiter = s.forwardToArbiter
+		base.Arbiter, base.MissesKeepAlives = s.forwardToArbiter, s.missesKeepAlives
 		c, err := coordinator.New(ctx, base)
 		if err == nil {
 			err = s.startWhenStoreAnswers(ctx, c)
@@ -293,6 +293,12 @@ func (s *coordinatorServer) forwardToArbiter(from coordinator.Caller, m protocol
 	done func(protocol.Message, map[string]string, error),
 ) bool {
 	return s.mesh != nil && s.mesh.ForwardToArbiter(from, m, head, done)
+}
+
+// missesKeepAlives is also called only after a client's request.
+func (s *coordinatorServer) missesKeepAlives() bool {
+	store, ok := s.store.(interface{ BesideJava() bool })
+	return ok && store.BesideJava() || s.mesh != nil && s.mesh.MissesKeepAlives()
 }
 
 // dispatcher sends phase-two requests to the connected clients, including those of other nodes.

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/protocol"
@@ -109,6 +110,11 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		switch op := ext.OpOf(head); {
 		case op == ext.OpReserve:
 			s.reserver = from.ClientID
+		case op == ext.OpKeepAlive: // exempt from the limits, or an overload would roll transactions back
+			if s.server.sharesStore() {
+				s.server.cfg.Mesh.RelayKeepAlive(from, ext.ParseKeepAlive(head))
+			}
+			return s.server.handle(from, m, head, reply)
 		case op == ext.OpReportHazard && s.server.cfg.Hazards != nil: // it needs neither a leader nor the store
 			r := ext.ParseReportHazard(head)
 			s.server.cfg.Hazards.Add(id.ApplicationID, ext.Hazard{Kind: r.Kind, XID: query.XID, Cause: r.Cause}, r.Count)
@@ -118,6 +124,9 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	}
 	return s.server.request(from, m, head, reply, id)
 }
+
+// sharesStore reports whether there may be other nodes, and no log among them.
+func (s *Server) sharesStore() bool { return s.cfg.Mesh != nil && s.cfg.Store == nil }
 
 // endReservations releases what the client has reserved, wherever that is kept. The connection has ended.
 func (s *session) endReservations() {
@@ -171,8 +180,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	}
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
-	sharedStore := s.server.cfg.Mesh != nil && s.server.cfg.Store == nil // other nodes, and no log among them
-	head := welcome(r, ext.Node|ext.ReserveFirst.If(sharedStore)|ext.CanReport.If(s.server.cfg.Hazards != nil), "")
+	head := welcome(r, ext.Node|ext.ReserveFirst.If(s.server.sharesStore())|ext.CanReport.If(s.server.cfg.Hazards != nil), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
 	if unnamed {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)
@@ -221,6 +229,9 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	}
 	hello := ext.ParseHello(r.Head)
 	s.channel.SetCapabilities(hello.Capabilities)
+	if hello.Capabilities.Has(ext.CanKeepAlive) { // if its host falls silent, the rollbacks must go to another process
+		s.conn.LimitReadIdle(ext.GoneAfter - time.Second)
+	}
 	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, hello.Capabilities.Has(ext.Extended))
 	switch {
 	case errors.Is(err, peers.ErrEnded):

@@ -83,6 +83,8 @@ type plan struct {
 	Claims bool
 	// Receipts: clients of ours commit with receipts, and their calls leave orphans.
 	Receipts bool
+	// KeepAlives: transactions of our clients are rolled back when these fall silent.
+	KeepAlives bool
 	// BackgroundFrom is from how many Batches a leader applies an entry in the background; 0 means never.
 	BackgroundFrom int
 }

@@ -26,6 +26,8 @@ type Options struct {
 	Suspended float64
 	// Receipts adds receipts to the world, and calls that are repeated, abandoned or late.
 	Receipts bool
+	// KeepAlives adds initiators that send keep-alives, and are slow or die.
+	KeepAlives bool
 }
 
 // Report is what a run showed.

@@ -70,7 +70,15 @@ func TestSeeds(t *testing.T) {
 
 // A checked commit has exactly the known work, and no mismatch is false.
 func TestReceipts(t *testing.T) {
-	o := Options{Receipts: true}
+	testOption(t, Options{Receipts: true}, "a mismatch ends in a commit", "a mismatch ends in a rollback",
+		"a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
+}
+
+func TestKeepAlives(t *testing.T) {
+	testOption(t, Options{KeepAlives: true}, "an initiator is gone", "a lease is granted anew")
+}
+
+func testOption(t *testing.T, o Options, situations ...string) {
 	if *seed != 0 {
 		replay(t, *seed, o)
 		return
@@ -78,14 +86,13 @@ func TestReceipts(t *testing.T) {
 	reached := map[string]int{}
 	for s := *first; s < *first+max(seedCount()/8, 60); s++ {
 		r := Run(s, o)
-		require.Empty(t, r.Violations, "replay: go test ./server/sim -run TestReceipts -seed %d -v", s)
+		require.Empty(t, r.Violations, "replay: go test ./server/sim -run %s -seed %d -v", t.Name(), s)
 		requireOrder(t, s, r.history)
 		for situation, n := range r.Reached {
 			reached[situation] += n
 		}
 	}
-	requireReached(t, reached, "a mismatch ends in a commit", "a mismatch ends in a rollback",
-		"a checked commit ignores a failed branch", "a checked commit has unverified and folded calls")
+	requireReached(t, reached, situations...)
 }
 
 func requireReached(t *testing.T, reached map[string]int, situations ...string) {

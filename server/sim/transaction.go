@@ -81,13 +81,20 @@ func (t *transaction) begin() {
 	if t.w.rush != nil {
 		m.TimeoutMillis = int32(2 * rushWait.Milliseconds())
 	}
-	t.w.call(call{request: request{from: t.caller(), message: m}, tries: 3}, func(answer protocol.Message) {
+	if t.keepsAlive() {
+		m.TimeoutMillis += int32(2 * ext.GoneAfter.Milliseconds())
+	}
+	head := ext.Begin{KeepAlive: t.keepsAlive()}.Head()
+	t.w.call(call{request: request{from: t.caller(), message: m, head: head}, tries: 3}, func(answer protocol.Message) {
 		r, _ := answer.(*protocol.GlobalBeginResult)
 		if r == nil || r.Code != protocol.ResultSuccess {
 			t.over = true
 			return
 		}
 		t.xid = r.XID
+		if t.keepsAlive() {
+			t.keepAlive()
+		}
 		if t.w.plan.Receipts && t.qiao && !t.saga && t.w.rush == nil {
 			t.takeReceipts()
 		}
@@ -108,7 +115,11 @@ func (t *transaction) begin() {
 // next calls the service of step i, and after the last one decides.
 func (t *transaction) next(i int) {
 	if i == len(t.steps) {
-		t.decide(t.wants)
+		if t.keepsAlive() {
+			t.linger()
+		} else {
+			t.decide(t.wants)
+		}
 		return
 	}
 	t.work(t.steps[i], func(ok bool) {

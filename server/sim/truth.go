@@ -55,6 +55,9 @@ type begun struct {
 	givenUp bool
 	// knows is nil unless its client takes receipts.
 	knows *knowledge
+	// heard has the last keep-alive at each node. lapsed: one has come too late.
+	heard  map[*node]hearing
+	lapsed bool
 }
 
 // record is what became of one transaction.
@@ -221,7 +224,7 @@ func (t *truth) decided(r *record, b *storage.Batch) {
 		t.w.violate("I1", "%s: committed though nobody asked for it", b.XID)
 	case now == commit && overdue && !r.saga():
 		t.w.violate("I7", "%s: committed after its time-out", b.XID)
-	case now == rollback && !r.asked[rollback] && !overdue:
+	case now == rollback && !r.asked[rollback] && !overdue && !t.abandoned(r):
 		t.w.violate("I13", "%s: rolled back before its time-out though nobody asked for it", b.XID)
 	}
 }
@@ -336,6 +339,7 @@ const orderLife = 5*time.Second + time.Millisecond
 
 // answered checks an answer as it leaves a node.
 func (t *truth) answered(n *node, r request, answer protocol.Message, head ext.Head) {
+	t.heard(n, r, answer)
 	switch m := answer.(type) {
 	case *protocol.GlobalBeginResult:
 		if m.Code == protocol.ResultSuccess {

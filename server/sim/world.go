@@ -79,6 +79,7 @@ func newWorld(seed uint64, o Options) *world {
 	if o.Suspended > 0 {
 		w.plan.suspends(o.Suspended)
 	}
+	w.plan.KeepAlives = o.KeepAlives
 	if o.Receipts {
 		w.plan.Receipts, w.plan.Reserves = true, true // only that path of AT has request keys
 	}

@@ -406,3 +406,6 @@ func (j *java) releaseAll(ctx context.Context) error {
 	j.mu.Unlock()
 	return j.release(ctx, back)
 }
+
+// BesideJava reports whether a Java coordinator may be using the same tables.
+func (s *Store) BesideJava() bool { return s.node.java.present() }

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // How a child process learns what it is.
@@ -47,7 +48,7 @@ func playRole(ctx context.Context, role string) error {
 		return fmt.Errorf("%s: %w", configVariable, err)
 	}
 	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{cfg.Coordinator}, ApplicationID: cfg.Name,
+		Addresses: []string{cfg.Coordinator}, ApplicationID: cfg.Name, TM: tm.Config{RollbackIfGone: role == roleShop},
 		// A coordinator that was killed may need long to start again on a busy machine.
 		TMTimeout: patience, RMTimeout: patience / 3, ConnectTimeout: patience / 6,
 	})
@@ -59,6 +60,10 @@ func playRole(ctx context.Context, role string) error {
 	switch role {
 	case roleTM:
 		routes = newInitiator(c.TM(), steps)
+	case roleShop:
+		if routes, err = newShop(ctx, c, cfg.DSN); err != nil {
+			return err
+		}
 	case roleRM:
 		if routes, err = newParticipant(ctx, c.RM(), cfg, steps); err != nil {
 			return err

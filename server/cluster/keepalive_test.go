@@ -1,0 +1,55 @@
+package cluster_test
+
+import (
+	"net"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/rpc"
+)
+
+// silentPeer registers, and sends no heartbeats.
+func (n *node) silentPeer(m protocol.Message, head ext.Head) *rpc.Conn {
+	nc, err := net.Dial("tcp", n.listening)
+	require.NoError(n.t, err)
+	conn := rpc.New(nc, rpc.Options{Handler: func(*rpc.Conn, rpc.Request) {}})
+	n.t.Cleanup(func() { conn.Close(nil); conn.Wait() })
+	_, err = conn.Call(n.t.Context(), m, head)
+	require.NoError(n.t, err)
+	return conn
+}
+
+func TestMissesKeepAlives(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	a, other := w.start(), testenv.FreeAddress(t)
+	require.False(t, a.MissesKeepAlives())
+	w.list(other)
+	require.True(t, a.MissesKeepAlives(), "no link")
+	link := ext.Link{Node: other, Meant: a.address, Capabilities: ext.Extended}
+	a.silentPeer(&protocol.RegisterTM{}, link.Head())
+	require.True(t, a.MissesKeepAlives(), "an earlier release")
+	link.Capabilities |= ext.Listed | ext.CanKeepAlive
+	conn := a.silentPeer(&protocol.RegisterTM{}, link.Head())
+	require.False(t, a.MissesKeepAlives())
+	eventually(t, a.MissesKeepAlives, "a silent link")
+	require.NoError(t, conn.Err())
+}
+
+func TestKeepAlivesAreRelayedAndSilenceDisconnects(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	a, b := w.start(), w.start()
+	linked(a, b)
+	conn := a.silentPeer(&protocol.RegisterRM{Identity: protocol.Identity{Version: protocol.SeataVersion, ApplicationID: "shop"}},
+		ext.Hello{Capabilities: ext.Client | ext.CanKeepAlive}.Head())
+	_, err := conn.Call(t.Context(), &protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: b.address + ":1"}.Head())
+	require.NoError(t, err)
+	require.Eventually(t, func() bool { return b.Stats().Taken == 1 && conn.Err() != nil }, patience/3, 20*time.Millisecond)
+	require.Zero(t, a.Stats().Taken, "it must not come back")
+}
