@@ -51,6 +51,9 @@ func (m *Mesh) Accept(conn *rpc.Conn, r rpc.Request) *Guest {
 		return nil
 	}
 	g := &Guest{mesh: m, conn: conn, node: from, can: hello.Capabilities, callers: make(callers), channels: make(map[uint64]*peers.Channel)}
+	if g.can.Has(ext.CanKeepAlive) { // phase two must not go to the clients of a silent node, which have moved
+		conn.LimitReadIdle(linkIdle)
+	}
 	m.mu.Lock()
 	old := m.guests[from]
 	m.guests[from] = g

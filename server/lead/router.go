@@ -67,7 +67,7 @@ type Router struct {
 	cfg     Config
 	local   atomic.Pointer[coordinator.Coordinator] // while this node leads
 	stage   atomic.Int32                            // of stopping
-	pending [parted]atomic.Int64                    // requests under way, by the stage at which they came
+	pending [parted + 1]atomic.Int64                // requests under way, by the stage at which they came
 
 	leader leader // of Run
 	// leaderless is since when no leader is known, unlinked since when the one that is
@@ -136,7 +136,7 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 		return false
 	}
 	stage := r.stage.Load()
-	if stage == parted {
+	if stage == parted && !isKeepAlive(m, head) {
 		var head map[string]string
 		if _, begins := m.(*protocol.GlobalBegin); begins && from.Qiao {
 			head = ext.Failure{Leaving: true}.Head()
@@ -148,6 +148,13 @@ func (r *Router) Handle(from coordinator.Caller, m protocol.Message, head map[st
 	ext.StripRequest(head)
 	r.route(&request{from: from, m: m, head: head, reply: reply, stage: stage})
 	return true
+}
+
+// isKeepAlive reports a request that a stopping node passes on to the end, without waiting for it: its client may have
+// no other connection.
+func isKeepAlive(m protocol.Message, head ext.Head) bool {
+	_, query := m.(*protocol.GlobalLockQuery)
+	return query && ext.OpOf(head) == ext.OpKeepAlive
 }
 
 // waitDeadline is until when a request waits that begins to wait now for a leader. Where there has

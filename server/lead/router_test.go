@@ -554,6 +554,9 @@ func TestAStoppedNodeSendsAway(t *testing.T) {
 		w.Handle(coordinator.Caller{ClientID: "app:1.2.3.4:5", Qiao: true}, &protocol.GlobalBegin{}, nil, ours.take)
 		require.NotEmpty(t, ours.head[protocol.HeadLeaving], "the client waits for another node")
 		require.Empty(t, w.sent)
+		w.still = true
+		w.ask(&protocol.GlobalLockQuery{}, ext.KeepAlive{XIDs: "far:1:7"}.Head())
+		require.Len(t, w.sent, 1, "or the leader would take the client for gone")
 	})
 }
 
