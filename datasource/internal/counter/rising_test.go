@@ -165,8 +165,8 @@ func TestAThresholdUpdateWaitsOnlyIfItMatches(t *testing.T) {
 		pending, last := s.begin().exec(debit, 4, 4), s.begin()
 		require.ErrorIs(s, last.tryTx(sell, mark+"n = 0"), tm.ErrLockConflict)
 		last.rollback()
+		s.begin().inTx(sell).rollback() // sharing goes on
 		pending.commit()
-		s.declare(s.cfg.Counters)
 		last = s.begin().inTx(sell, mark+"n = 0")
 		require.Equal(s, "out", s.stock("note"))
 		require.True(s, s.conflicts(tally))

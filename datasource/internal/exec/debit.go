@@ -89,6 +89,8 @@ func (l *locker) queueIfMatched(ctx context.Context, s *step) error {
 		return nil
 	}
 	if keys := s.matched(); keys.text != "" {
+		l.atThreshold = true
+		defer func() { l.atThreshold = false }()
 		return l.queue(ctx, keys)
 	}
 	return nil

@@ -69,7 +69,7 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 		return err
 	}
 	if canWait(err) {
-		if len(l.tx.journal.shared) > 0 {
+		if len(l.tx.journal.shared) > 0 && !l.atThreshold {
 			l.source.suspendSharing(err)
 		}
 		l.timedOut = fmt.Errorf("waited %v for global locks: %w", time.Since(began).Round(time.Millisecond), err)
