@@ -91,7 +91,8 @@ func (s *shop) buy(branches [][]string, payment time.Duration, decline bool) boo
 				return err
 			}
 		}
-		if time.Sleep(payment); decline {
+		time.Sleep(payment) // stands for the payment call
+		if decline {
 			return declined
 		}
 		return nil
