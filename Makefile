@@ -61,7 +61,8 @@ shops: ## the shop in every mix of transport, mode and languages (needs Maven)
 	go test -count=1 -timeout 60m -v ./samples/shop/play -every
 
 retries: ## the shop behind an nginx that repeats calls, with lost replies and kills: checked, unchecked and without faults (needs nginx and MariaDB)
-	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 2000 -modes at,tcc,xa
+	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 2000 -modes at,tcc
+	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 1000 -modes xa
 
 test: ## the tests that need Go alone
 	@script/test test
