@@ -10,6 +10,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -143,6 +144,16 @@ func TestWhatTheCallerKnows(t *testing.T) {
 		}},
 		"retry behind a joined proxy": {"orphan known", false, func(s string, _ *carrytest.Tx) carrytest.Func {
 			return put(ours, listen(t, joined(proxyTo(s, twice(nethttp.DefaultTransport)))))
+		}},
+		"retry whose second run calls a third party first": {"orphan known", false, func(s string, _ *carrytest.Tx) carrytest.Func {
+			var again atomic.Bool
+			thirdParty := listen(t, nethttp.HandlerFunc(func(nethttp.ResponseWriter, *nethttp.Request) {}))
+			return put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, listen(t, joined(handle(func(ctx context.Context) error {
+				if again.Swap(true) {
+					assert.NoError(t, put(ours, thirdParty)(ctx))
+				}
+				return put(ours, s)(ctx)
+			}, "ok"))))
 		}},
 		"forwarded headers": {"unverified", false, func(s string, _ *carrytest.Tx) carrytest.Func {
 			return put(ours, listen(t, forwardTo(s)))

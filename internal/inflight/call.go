@@ -39,7 +39,13 @@ func NewCall(ctx context.Context) *Call {
 	return c
 }
 
+// firstNumbers is the range in which a handler's numbering of its calls begins.
+const firstNumbers = 1 << 20
+
 func (s *Scope) callPath(number uint64) string {
+	if s.call.Path != "" { // an unverified call must not excuse the calls of another run of the handler
+		number += s.id % firstNumbers
+	}
 	if path := s.call.Path + s.later + strconv.FormatUint(number, 36) + "."; len(path) <= ext.MaxPath {
 		return path
 	}
