@@ -40,11 +40,11 @@ func (t *Tx) newCheck() *txlabel.Check {
 // applyVerdict reports the result of the comparison, and adds it to outcome, the error of an answered commit.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
 	switch {
+	case check.Mismatch != "" && check.Checked && outcome != nil:
+		hazard.Log(ctx, ext.Hazard{Kind: check.Kind.WhenRefused(), XID: t.xid, Cause: check.Mismatch})
+		return fmt.Errorf("%w: %w: %s", outcome, ErrMismatch, check.Mismatch)
 	case check.Mismatch != "":
 		hazard.Log(ctx, ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch})
-		if outcome != nil {
-			return fmt.Errorf("%w: %w: %s", outcome, ErrMismatch, check.Mismatch)
-		}
 	case check.Checked && check.Answered && !check.Compared && outcome == nil:
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUnchecked, XID: t.xid, Cause: "an older node has committed the transaction without comparing its receipt"})
 	}

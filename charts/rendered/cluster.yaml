@@ -373,8 +373,9 @@ spec:
       annotations:
         remedy: qiao doctor
         summary: 'transactions may not be atomic: {{ $labels.kind }}'
-      expr: sum by (namespace, job, kind) (increase(qiao_hazards_total[1h]) > 0 or qiao_hazards_total
-        > 0 and ignoring (kind) time() - process_start_time_seconds < 3600)
+      expr: sum by (namespace, job, kind) (increase(qiao_hazards_total{kind!="refused-commit"}[1h])
+        > 0 or qiao_hazards_total{kind!="refused-commit"} > 0 and ignoring (kind) time()
+        - process_start_time_seconds < 3600)
       labels:
         severity: warning
     - alert: QiaoNoLeader

@@ -29,6 +29,7 @@ import (
 // ledger is an application whose one operation adds an entry.
 type ledger struct {
 	app     *client.Client
+	db      *sql.DB
 	add     carrytest.Func
 	entries func() int64
 	hazard  atomic.Value // the kind that was logged last
@@ -47,6 +48,9 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 	l := new(ledger)
 	l.hazard.Store("")
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)}
+	if mode == "LockReads" {
+		mode, cfg.Isolation = "AT", datasource.LockReads
+	}
 	if mode == "XA" {
 		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
 	}
@@ -75,6 +79,7 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 	db, err := datasource.Open(t.Context(), l.app.RM(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, errors.Join(db.Close(), plain.Close())) })
+	l.db = db
 	l.add = func(ctx context.Context) error {
 		_, err := db.ExecContext(ctx, "INSERT INTO entry VALUES (?)", n.Add(1))
 		return err
@@ -104,7 +109,11 @@ func (s scenario) run(t *testing.T, mode string) {
 			} else {
 				require.NoError(t, err)
 			}
-			assert.Equal(t, s.hazard, l.hazard.Load())
+			hazard := s.hazard
+			if errors.Is(err, tm.ErrMismatch) {
+				hazard = "refused-commit"
+			}
+			assert.Equal(t, hazard, l.hazard.Load())
 			require.Eventually(t, func() bool { return l.entries() == want }, time.Minute, time.Millisecond)
 		})
 	}
@@ -143,7 +152,7 @@ func TestCheckedTransactions(t *testing.T) {
 			}
 		}},
 		"middle without receipts": {1, "", "", func(t *testing.T, add fn) fn { return put(ours, listen(t, forwardTo(service(t, add)))) }},
-		"202 without work": {0, "late-write", "tm.Go", func(t *testing.T, _ fn) fn {
+		"202 without work": {0, "early-reply", "tm.Go", func(t *testing.T, _ fn) fn {
 			return put(ours, listen(t, joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(202) })))
 		}},
 		"202 with tm.Go": {1, "", "", func(t *testing.T, add fn) fn {
@@ -158,5 +167,37 @@ func TestCheckedTransactions(t *testing.T) {
 				s.run(t, mode)
 			}
 		})
+	}
+}
+
+func TestOnlyAWriteJustifiesStatus202(t *testing.T) {
+	for _, mode := range []string{"AT", "LockReads"} {
+		l := openLedger(t, mode, true)
+		require.NoError(t, l.add(t.Context()))
+		for statement, refused := range map[string]bool{"SELECT id FROM entry WHERE id = 1": true, "DELETE FROM entry WHERE id > 5": false} {
+			err := l.app.TM().Run(t.Context(), tm.Options{}, put(ours, listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+				_, err := l.db.ExecContext(r.Context(), statement)
+				assert.NoError(t, err)
+				w.WriteHeader(202)
+			}))))
+			assert.Equal(t, refused, err != nil, "%s, %s: %v", mode, statement, err)
+		}
+	}
+}
+
+func TestARepeatedCallThatOnlyReadsCommits(t *testing.T) {
+	for _, mode := range []string{"AT", "LockReads", "XA"} {
+		l := openLedger(t, mode, true)
+		require.NoError(t, l.add(t.Context()))
+		read := func(ctx context.Context) error {
+			tx, err := l.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: mode == "XA"}) // MariaDB does not tell whether a branch wrote
+			if err != nil {
+				return err
+			}
+			const query = "SELECT id FROM entry"
+			return errors.Join(tx.QueryRowContext(ctx, query).Scan(new(int)), tx.Commit(), l.db.QueryRowContext(ctx, query).Scan(new(int)))
+		}
+		call := put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, listen(t, joined(handle(read, "ok"))))
+		assert.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, call), mode)
 	}
 }

@@ -29,7 +29,8 @@ type Scope struct {
 	calls    uint64
 	answered []*Call
 	// later is the step that Provisional adds to the paths of further calls.
-	later  string
+	later string
+	// writes has those that are running. It is nil until the first.
 	writes map[*Op]struct{}
 	tasks  int
 	// tasksDone is closed when tasks returns to 0 or the scope fails. It is nil until the first task.
@@ -148,11 +149,11 @@ func (s *Scope) fail(err error) {
 	s.err = cmp.Or(s.err, err)
 }
 
-// Idle reports whether the scope has had no branch, call or task.
+// Idle reports whether the scope has had no write, branch, call or task.
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !s.marked && s.branches == 0 && s.calls == 0 && s.tasksDone == nil
+	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.tasksDone == nil
 }
 
 // End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.

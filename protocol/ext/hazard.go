@@ -20,10 +20,12 @@ type HazardKind string
 // The kinds of hazard.
 const (
 	HazardOrphan         HazardKind = "orphan-branch"
+	HazardRefused        HazardKind = "refused-commit"
 	HazardLostBranch     HazardKind = "lost-branch"
 	HazardLostXID        HazardKind = "lost-xid"
 	HazardMissingReceipt HazardKind = "missing-receipt"
 	HazardLateWrite      HazardKind = "late-write"
+	HazardEarlyReply     HazardKind = "early-reply"
 	HazardUnchecked      HazardKind = "unchecked-commit"
 	HazardAlreadyUndone  HazardKind = "already-undone"
 	HazardTwoNames       HazardKind = "two-names"
@@ -34,10 +36,12 @@ const (
 
 var remedies = map[HazardKind]string{
 	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
+	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated or that fail after they have written",
 	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
 	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
 	HazardMissingReceipt: "add Qiao's middleware to the called service, and undo what it has written outside of the transaction",
 	HazardLateWrite:      "finish all writes before the function or handler returns, or start them with tm.Go; if the transaction committed without the write, redo it",
+	HazardEarlyReply:     "start the promised work with tm.Go or, if it is no part of the transaction, make the call with the context of tm.Suspend",
 	HazardUnchecked:      "upgrade every node of the coordinator",
 	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",
 	HazardTwoNames:       "give all services of the database the same ResourceID",
@@ -47,6 +51,17 @@ var remedies = map[HazardKind]string{
 
 // HazardKinds lists all kinds.
 func HazardKinds() []HazardKind { return slices.Sorted(maps.Keys(remedies)) }
+
+// WhenRefused returns the kind under which a mismatch of kind k is reported if it has prevented the commit.
+func (k HazardKind) WhenRefused() HazardKind {
+	if k == HazardOrphan { // a store that loses branches needs attention either way
+		return HazardRefused
+	}
+	return k
+}
+
+// Advisory reports whether correct programs with intact data can cause hazards of this kind.
+func (k HazardKind) Advisory() bool { return k == HazardRefused || k == HazardEarlyReply }
 
 // Remedy says what to do about hazards of this kind.
 func (k HazardKind) Remedy() string { return remedies[k] }

@@ -51,8 +51,8 @@ groups:
       # The second part finds what a server has counted before its first scrape.
       - alert: QiaoHazard
         expr: >-
-          sum by (namespace, job, kind) (increase(qiao_hazards_total[1h]) > 0
-          or qiao_hazards_total > 0 and ignoring (kind) time() - process_start_time_seconds < 3600)
+          sum by (namespace, job, kind) (increase(qiao_hazards_total{kind!="refused-commit"}[1h]) > 0
+          or qiao_hazards_total{kind!="refused-commit"} > 0 and ignoring (kind) time() - process_start_time_seconds < 3600)
         labels: {severity: warning}
         annotations:
           summary: 'transactions may not be atomic: {{ $labels.kind }}'

@@ -6,6 +6,7 @@ tests:
       - {series: 'qiao_hazards_total{job="tc", kind="lost-xid"}', values: '0x150'}
       - {series: 'qiao_hazards_total{job="tc", kind="lost-branch"}', values: '1x150'}
       - {series: 'qiao_hazards_total{job="tc", kind="late-write"}', values: '0x70 1x80'}
+      - {series: 'qiao_hazards_total{job="tc", kind="refused-commit"}', values: '1+1x150'}
       - {series: 'process_start_time_seconds{job="tc"}', values: '0x150'}
     alert_rule_test:
       - eval_time: 2m

@@ -76,7 +76,7 @@ func (r *Recorder) Recent() []operator.Hazards {
 func (r *Recorder) expire(now time.Time) {
 	for i := range r.recent {
 		h := &r.recent[i]
-		h.Active = now.Sub(h.Examples[0].At) < activeFor
+		h.Active = now.Sub(h.Examples[0].At) < activeFor && !ext.HazardKind(h.Kind).Advisory()
 		h.Examples = slices.DeleteFunc(h.Examples, func(e operator.Hazard) bool { return now.Sub(e.At) >= keptFor })
 	}
 	r.recent = slices.DeleteFunc(r.recent, func(h operator.Hazards) bool { return len(h.Examples) == 0 })

@@ -49,3 +49,13 @@ func TestClientsCannotGrowTheRecord(t *testing.T) {
 	require.Contains(t, r.Recent()[0].Examples[0].Cause, "future-")
 	require.Less(t, len(fmt.Sprint(r.Recent())), 10_000)
 }
+
+func TestARefusalOrASuspicionIsNoProblem(t *testing.T) {
+	for kind, active := range map[ext.HazardKind]bool{
+		ext.HazardOrphan: true, ext.HazardLostBranch.WhenRefused(): true, ext.HazardOrphan.WhenRefused(): false, ext.HazardEarlyReply: false,
+	} {
+		r := New(slog.New(slog.DiscardHandler), time.Now)
+		r.Add("shop", ext.Hazard{Kind: kind}, 1)
+		require.Equal(t, active, r.Recent()[0].Active, kind)
+	}
+}

@@ -8,7 +8,7 @@ type Hazards struct {
 	// Count is how many there were since Since. It starts again after a day without any.
 	Count uint64    `json:"count"`
 	Since time.Time `json:"since"`
-	// Active means that there was one in the last hour.
+	// Active means that there was one in the last hour, of a kind that may need a repair.
 	Active bool   `json:"active"`
 	Remedy string `json:"remedy"`
 	// Examples are the latest of the last day, the newest first.

@@ -29,11 +29,11 @@ var (
 	}}
 	reportMismatch = action{effect: true, name: "report a receipt that differs", run: func(st *step) {
 		if h := st.mismatch; h != nil {
-			outcome := "committed, although "
+			kind, outcome := h.Kind, "committed, although "
 			if mismatched.holds(st) {
-				outcome = "refused to commit, because "
+				kind, outcome = kind.WhenRefused(), "refused to commit, because "
 			}
-			st.emit(Hazard{Kind: h.Kind, XID: st.s.XID, Cause: outcome + h.Cause})
+			st.emit(Hazard{Kind: kind, XID: st.s.XID, Cause: outcome + h.Cause})
 			st.emit(*h)
 		}
 	}}

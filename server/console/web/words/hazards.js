@@ -3,10 +3,12 @@
 /** @type {Record<string, string>} */
 export const remedies = {
   "orphan-branch": "某次调用被重复执行，或在写入之后失败。如果事务已提交，请修正其数据；设置 tm.Config.Checked 可使这类事务回滚。",
+  "refused-commit": "事务会回滚，无需修复。如果经常出现，请找出被重复执行或在写入之后失败的调用。",
   "lost-branch": "如果事务已提交，请重做该分支的工作；请使用同步复制。",
   "lost-xid": "让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID。",
   "missing-receipt": "为被调用的服务加上 Qiao 的中间件，并撤销它在事务之外写入的内容。",
   "late-write": "在函数或处理器返回之前完成所有写入，或用 tm.Go 启动它们。如果事务已提交而缺少这次写入，请重做。",
+  "early-reply": "用 tm.Go 启动承诺的工作；如果它不属于该事务，请用 tm.Suspend 返回的 context 发起调用。",
   "unchecked-commit": "升级协调器的所有节点。",
   "already-undone": "检查该行，并让全局事务之外的写入方使用 datasource.WithGlobalLocks。",
   "two-names": "让该数据库的所有服务使用相同的 ResourceID。",
