@@ -31,10 +31,10 @@ func TestInitiatorGone(t *testing.T) {
 		require.Len(t, b.c.initiators.leases, 2)
 		b.keepAlive(ours, committed)
 		b.keepAlive(Caller{ApplicationID: "other", OwnOnly: true, Qiao: true}, plain)
-		time.Sleep(ext.GoneAfter - time.Second)
+		time.Sleep(ext.GoneAfter - time.Second) // on the clock of the bubble
 		require.Equal(t, protocol.StatusBegin, b.status(gone))
 		b.keepAlive(ours, "nonsense "+alive)
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * time.Second) // on the clock of the bubble
 
 		require.Equal(t, protocol.StatusRollbacking, b.status(gone))
 		require.Equal(t, protocol.StatusBegin, b.status(alive))
@@ -53,7 +53,7 @@ func TestInitiatorIsNotBlamedForTheCoordinator(t *testing.T) {
 	inBubble(t, cfg, func(t *testing.T, b *bench) {
 		x := b.beginKeptAlive()
 		survives := func(d time.Duration, what string) {
-			time.Sleep(d)
+			time.Sleep(d) // on the clock of the bubble
 			require.Equal(t, protocol.StatusBegin, b.status(x), what)
 			misses.Store(false)
 			b.keepAlive(ours, x)
@@ -70,9 +70,9 @@ func TestInitiatorIsNotBlamedForTheCoordinator(t *testing.T) {
 		survives(pastLease, "a restart")
 
 		b.store.onApply(func(*storage.Batch) error { return storage.ErrUnavailable })
-		time.Sleep(pastLease)
+		time.Sleep(pastLease) // on the clock of the bubble
 		b.store.onApply(nil)
-		time.Sleep(pastLease)
+		time.Sleep(pastLease) // on the clock of the bubble
 		require.Equal(t, protocol.StatusRollbacked, b.status(x), "a rollback that the store has refused is repeated")
 	})
 }

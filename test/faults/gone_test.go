@@ -90,7 +90,7 @@ func testGone(t *testing.T, address string, how syscall.Signal, before func()) {
 	require.NoError(t, err)
 	if before != nil {
 		before()
-		time.Sleep(pastLease)
+		time.Sleep(pastLease) // in which nothing may happen
 	}
 	status, err := c.TM().Status(ctx, x)
 	require.NoError(t, err)
@@ -171,7 +171,7 @@ func TestNotGoneWhileClosingOrAfterBegin(t *testing.T) {
 	c, closed := connectShop(t, node.Address()), make(chan error, 1)
 	require.NoError(t, c.TM().Run(ctx, noTimeout, func(context.Context) error {
 		go func() { closed <- c.Close(ctx) }()
-		time.Sleep(pastLease)
+		time.Sleep(pastLease) // in which nothing may happen
 		return nil
 	}))
 	require.NoError(t, <-closed)

@@ -15,8 +15,9 @@ const (
 // only merchant, and holds all of that during its payment call.
 func shop() Workload {
 	return Workload{
-		Name: "shop", About: "order lines, a best seller, a merchant, pause 100 ms, 10 % declined",
-		Callers: defaultCallers, generate: shopOrder,
+		Name: "shop", About: "16 callers, foreign keys, 2 hot rows, pause 100 ms, 10 % declined",
+		Callers:  16, // more could not all have their turn at an ordinary lock within LockWait
+		generate: shopOrder,
 		counters: [2]string{"stock.n, stock.sold up", "merchant.balance up"},
 		tables: []table{
 			{0, "stock", "id BIGINT PRIMARY KEY, n BIGINT NOT NULL CHECK (n >= 0), sold BIGINT NOT NULL",
