@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -162,6 +162,9 @@ orders: build ## an application's orders in every mode, on throw-away databases;
 
 compare: build ## the same orders under Qiao, Java Seata and seata-go; DATABASES=MariaDB COMPARE='--workload uncontended --jvm-warmup 1m' chooses (needs Maven)
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C test/seatago test -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(COMPARE)
+
+hotrow: build ## Go and a Spring service on one row: orders a second and failures of each; HOTROW='-hot-for 30s -hot-callers 4' changes the load (needs Maven)
+	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench HotRow -benchtime 1x -timeout 24h -args $(HOTROW)
 
 overload: build ## a server on 15 % of a processor that is asked for three times what it can do: who is refused, how long the others take (needs root)
 	@script/overload $(OVERLOAD)

@@ -114,7 +114,7 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 		case ext.OpCheckTables:
 			c.runAsync(func(ctx context.Context) { c.tableQuery(ctx, m, reply) })
 		default:
-			c.query(func(context.Context) { c.lockQuery(from.Qiao, m, ext.ParseCheckRows(head), reply) })
+			c.query(func(context.Context) { c.lockQuery(from, m, ext.ParseCheckRows(head), reply) })
 		}
 	default:
 		return false
@@ -228,7 +228,7 @@ type registration struct {
 
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
 	r := &registration{
-		lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait),
+		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait),
 		m:           m, qiao: from.Qiao, reply: reply,
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
@@ -272,7 +272,7 @@ func lockHeld(err error) *storage.LockHeld {
 
 func (r *registration) refuse(held *storage.LockHeld, deadlock string) {
 	r.c.stats.conflicts.Add(1)
-	if !r.polls { // else it asks again, and keeps the rows in its database
+	if !r.Polls { // else it asks again, and keeps the rows in its database
 		r.endReservations()
 	}
 	r.reply(&protocol.BranchRegisterResult{TxResult: r.conflict(held, deadlock)}, holder(r.qiao, held, deadlock))
@@ -325,15 +325,14 @@ func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.G
 // lockQuestion asks whether rows can be locked, until it is answered.
 type lockQuestion struct {
 	lockRequest
-	standIn bool // see keepPlace
-	qiao    bool
-	reply   Replier
+	qiao  bool
+	reply Replier
 }
 
-func (c *Coordinator) lockQuery(qiao bool, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
-	q := &lockQuestion{lockRequest: c.lockRequest(m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait), qiao: qiao, reply: reply}
+func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
+	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait), qiao: from.Qiao, reply: reply}
 	q.asker = q
-	q.start(false)
+	q.start(q.Yields && c.locks.reserving())
 }
 
 func (q *lockQuestion) try() {
@@ -346,7 +345,7 @@ func (q *lockQuestion) try() {
 		return
 	}
 	// A caller that has waited runs its statement again, and others wait until it registers its branch.
-	keepsTurn := err == nil && q.queued && (q.XID != "" || q.standIn)
+	keepsTurn := err == nil && q.queued && q.XID != "" && (!q.Polls || q.readsHotRow())
 	if keepsTurn && !q.grant(lockRetryWindow) {
 		return
 	}

@@ -48,7 +48,7 @@ const handoffGrace = 20 * time.Millisecond
 // awaitsHandoff reports whether a request has its turn at a row whose holder may be committing, and then extends its
 // wait: it must not lose that turn because the sync is slow. The lock is held.
 func (r *lockRequest) awaitsHandoff(held *storage.LockHeld, now int64) bool {
-	if r.c.queue == nil || r.Holder != "" || r.polls || r.Removed() || txn.RollingBack(held.Holder.Status) {
+	if r.c.queue == nil || r.Holder != "" || r.Polls || r.Removed() || txn.RollingBack(held.Holder.Status) {
 		return false
 	}
 	l, row := &r.c.locks, []storage.RowKey{held.Key}

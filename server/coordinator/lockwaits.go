@@ -52,6 +52,8 @@ type lockWaits struct {
 type refusal struct {
 	ext.Conflict
 	at int64 // Unix milliseconds
+	// passed: it had its turn, and a poller took the row. So its next reservation comes first.
+	passed bool
 }
 
 // refusalTTL bounds that time, for transactions that are decided elsewhere.
@@ -62,8 +64,6 @@ type lockRequest struct {
 	lockqueue.Waiter
 	c                 *Coordinator
 	resource, lockKey string
-	// polls: the caller has not said how long it waits: it asks again, or not.
-	polls bool
 	// holds: the caller has local locks, which a rollback of the holder may need.
 	holds bool
 	// queued: the request has its place in the queue, or on the fast path.
@@ -88,13 +88,14 @@ type lockRequester interface {
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
 // lockRequest prepares a request that may wait. On a shared store no request is kept: the caller asks again.
-func (c *Coordinator) lockRequest(x, resource, lockKey, applicationData string, wait ext.Millis) lockRequest {
+func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, applicationData string, wait ext.Millis) lockRequest {
 	r := lockRequest{c: c, resource: resource, lockKey: lockKey, holds: ext.HoldsLocks(applicationData)}
 	r.XID = x
-	if r.polls = !wait.Valid || wait.N > 0 && c.sharesStore(); !r.polls {
+	if r.Polls = !wait.Valid || wait.N > 0 && c.sharesStore(); !r.Polls {
 		r.waitFor(wait.N)
 	}
-	r.Urgent = r.holds || r.polls || c.sharesStore() // a caller that cannot queue would starve
+	r.Urgent = r.holds || r.Polls || c.sharesStore() // a caller that cannot queue would starve
+	r.Yields = !wait.Valid && !r.holds && x != "" && !from.Qiao && !from.overHTTP()
 	return r
 }
 
@@ -124,18 +125,25 @@ func (r *lockRequest) start(always bool) {
 	}
 	l.mu.Lock()
 	l.promoteOwners(r.Rows, 0)
-	if l.closed || r.Holder == "" && l.queue.Covers(r.XID, r.Rows) || !always && !l.queue.Wanted(r.Rows) {
+	usesTurn := r.Holder == "" && !r.Polls && l.queue.Covers(r.XID, r.Rows)
+	if l.closed || usesTurn || !always && !l.queue.Wanted(r.Rows) {
 		l.mu.Unlock()
 		r.asker.try()
 		return
 	}
 	row, ahead := l.queue.Ahead(&r.Waiter)
+	if r.Polls {
+		row, ahead = l.queue.Admit(&r.Waiter)
+	}
 	if row != "" && r.Until == 0 {
 		r.conflictAndUnlock(reservedBy(row, ahead))
 		return
 	}
 	r.waitedAt = row
 	next := r.enqueue()
+	if r.Polls {
+		next = append(next, l.queue.Pass(&r.Waiter)...)
+	}
 	l.unlock()
 	try(next)
 }
@@ -161,6 +169,9 @@ func (r *lockRequest) obstructs(held *storage.LockHeld) bool {
 func (r *lockRequest) enqueue() []*lockqueue.Waiter {
 	r.Try, r.queued = r.takeTurn, true
 	r.c.locks.promoteOwners(r.Rows, 1)
+	if r.Holder != "" && r.c.locks.refusals[r.XID].passed {
+		return r.c.locks.queue.AddFirst(&r.Waiter)
+	}
 	return r.c.locks.queue.Add(&r.Waiter)
 }
 
@@ -175,22 +186,24 @@ func (r *lockRequest) conflictAndUnlock(held *storage.LockHeld) {
 	if l.promote(r) == fastRemoved || r.Removed() {
 		r.Until = 0
 	}
-	if r.waitedAt != "" && r.waitedAt != held.Key {
-		l.graph.End(r.XID, string(r.waitedAt))
-	}
-	r.waitedAt = held.Key
+	passed := r.awaitPasser(held, now)
 	cycle := l.waits(r, held, now)
 	hopeless := cycle != "" || r.obstructs(held)
 	keep := !hopeless && !l.closed && (r.awaitsHandoff(held, now) || r.Until > now)
 	var next []*lockqueue.Waiter
 	switch {
+	case !keep && r.Place != nil:
+		next = l.queue.Remove(&r.Waiter)
 	case !keep:
 		next = l.queue.Remove(&r.Waiter)
 		if r.Holder == "" || r.Since != 0 { // else it only probes, and waits with its next request
 			l.blockers.refused(held, now)
 			l.hot.add(held.Key, r.Since, now)
 		}
-		l.noteRefusal(r.XID, refusal{conflictOf(held, cycle), now})
+		l.noteRefusal(r.XID, refusal{conflictOf(held, cycle), now, passed})
+		if r.Polls && cycle == "" {
+			next = append(next, r.keepPlace(held, now)...)
+		}
 	case r.queued:
 		next = l.queue.Refused(&r.Waiter, held.Holder.XID)
 		if x := held.Holder.XID; txn.RollingBack(held.Holder.Status) && l.rollbacks[x] == 0 {
@@ -202,9 +215,6 @@ func (r *lockRequest) conflictAndUnlock(held *storage.LockHeld) {
 	}
 	l.unlock()
 	if !keep {
-		if held.Holder.Shared && r.polls && cycle == "" {
-			r.keepPlace()
-		}
 		r.asker.refuse(held, cycle)
 	}
 	try(next)
@@ -246,7 +256,7 @@ func (r *lockRequest) grant(lease time.Duration) bool {
 }
 
 // leave is for a request that is answered without a conflict. It also ends the turn that a lock query of its
-// transaction has waited for.
+// transaction has waited for, and the places kept for it.
 func (r *lockRequest) leave() {
 	l := &r.c.locks
 	inQueue := r.queued && !l.fast.remove(r.XID, r.is)
@@ -256,7 +266,7 @@ func (r *lockRequest) leave() {
 	l.mu.Lock()
 	r.endWait()
 	next := l.queue.Remove(&r.Waiter)
-	next = append(next, l.remove(l.queue.Of(r.XID, func(w *lockqueue.Waiter) bool { return w.Holder == "" && w.Granted() }))...)
+	next = append(next, l.remove(l.queue.Of(r.XID, func(w *lockqueue.Waiter) bool { return w.Holder == "" && w.Granted() || w.Place != nil }))...)
 	l.unlock()
 	try(next)
 }
@@ -264,7 +274,7 @@ func (r *lockRequest) leave() {
 // endWait records that the request waits no longer. The lock is held.
 func (r *lockRequest) endWait() {
 	l := &r.c.locks
-	if !r.Removed() {
+	if !r.Removed() && r.Place == nil {
 		delete(l.refusals, r.XID)
 	}
 	if r.waitedAt != "" {
@@ -310,6 +320,16 @@ func (w *lockWaits) refusal(x string) ext.Conflict {
 // waits remembers that a transaction waits for a lock of another, if its caller does. It
 // returns a text if they wait for each other: the caller has to be told.
 func (w *lockWaits) waits(r *lockRequest, held *storage.LockHeld, now int64) string {
+	if r.Place != nil {
+		return "" // its poller tells for whom it waits
+	}
+	if r.waitedAt != "" && r.waitedAt != held.Key {
+		w.graph.End(r.XID, string(r.waitedAt))
+	}
+	if r.waitedAt = held.Key; r.endsByItself(held) {
+		w.graph.End(r.XID, string(held.Key))
+		return ""
+	}
 	if held.Holder.Status != protocol.StatusBegin { // decided elsewhere, perhaps: it waits for nobody
 		w.graph.Forget(held.Holder.XID)
 	}
@@ -317,7 +337,7 @@ func (w *lockWaits) waits(r *lockRequest, held *storage.LockHeld, now int64) str
 		return "" // no global transaction, and nobody waits for it
 	}
 	until := r.Until
-	if r.polls {
+	if r.Polls {
 		until = now + lockRetryWindow.Milliseconds()
 	}
 	cycle := w.graph.Add(deadlock.Wait{Waiter: r.XID, Holder: held.Holder.XID, Row: rowText(held.Key), Key: string(held.Key)}, now, until)
@@ -349,7 +369,7 @@ func (w *lockWaits) released(x string) {
 		return
 	}
 	w.mu.Lock()
-	next := w.remove(w.queue.Of(x, func(one *lockqueue.Waiter) bool { return one.Holder != "" || one.Granted() }))
+	next := w.remove(w.queue.Of(x, func(one *lockqueue.Waiter) bool { return one.Holder != "" || one.Granted() || one.Place != nil }))
 	next = append(next, w.queue.Released(x)...)
 	w.unlock()
 	try(next)

@@ -62,7 +62,7 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 		}
 		if conflict.Message != "" { // for the rollback, which comes to this node
 			c.locks.mu.Lock()
-			c.locks.noteRefusal(m.XID, refusal{conflict, c.nowMillis()})
+			c.locks.noteRefusal(m.XID, refusal{Conflict: conflict, at: c.nowMillis()})
 			c.locks.unlock()
 		}
 		reply(answer, got)
@@ -118,8 +118,10 @@ func reservedBy(row storage.RowKey, x string) *storage.LockHeld {
 	return &storage.LockHeld{Key: row, Holder: storage.Lock{XID: x, Status: protocol.StatusBegin}}
 }
 
+func isReservation(held *storage.LockHeld) bool { return held.Holder.BranchID == 0 }
+
 func conflictText(held *storage.LockHeld) string {
-	if held.Holder.BranchID == 0 {
+	if isReservation(held) {
 		return fmt.Sprintf("%s is reserved by global transaction %s", rowText(held.Key), held.Holder.XID)
 	}
 	return held.Error()

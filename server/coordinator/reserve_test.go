@@ -115,8 +115,7 @@ func TestOnlyRegistrationsThatKeepTheRowOvertake(t *testing.T) {
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
 		_, patient := b.waitFor("t:1")
 		require.Zero(t, patient.times())
-		code, _ = b.wants(java, b.begin(time.Minute), "db", "t:2", nil)
-		require.Zero(t, code)
+		require.Zero(t, b.ask(java, &protocol.BranchRegister{XID: b.begin(time.Minute), ResourceID: "db", LockKey: "t:2", ApplicationData: holding}).code())
 		older := &protocol.BranchRegister{XID: b.begin(time.Minute), ResourceID: "db", LockKey: "t:3", ApplicationData: holding}
 		require.Zero(t, b.askWith(ours, older, seconds).code())
 	})

@@ -2,12 +2,9 @@ package coordinator
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
-	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -79,31 +76,4 @@ func (r *reservation) checkLocks(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// maxKeptPlace bounds how long a polling caller holds up the sharers behind it. Then it goes to the end of the queue,
-// before their default wait is over.
-const maxKeptPlace = 2 * time.Second
-
-// keepPlace queues a lock query on behalf of a caller that polls, as Java's do, until it stops asking. Otherwise
-// overlapping sharers would never leave the row free.
-func (r *lockRequest) keepPlace() {
-	l, now, window := &r.c.locks, r.c.nowMillis(), lockRetryWindow.Milliseconds()
-	l.mu.Lock()
-	kept := l.queue.Of(r.XID, func(w *lockqueue.Waiter) bool {
-		return w.Holder == "" && w.Until != 0 && slices.Contains(w.Rows, r.waitedAt)
-	})
-	for _, w := range kept {
-		w.Until = max(w.Until, min(now+window, w.Since+maxKeptPlace.Milliseconds()))
-	}
-	l.mu.Unlock()
-	if len(kept) == 0 {
-		q := &lockQuestion{
-			lockRequest: lockRequest{c: r.c, resource: r.resource, lockKey: r.lockKey},
-			standIn:     true, reply: func(protocol.Message, map[string]string) {},
-		}
-		q.XID, q.asker = r.XID, q
-		q.waitFor(window)
-		q.start(true)
-	}
 }

@@ -38,6 +38,11 @@ type Waiter struct {
 	// Urgent: the caller has locked the rows in its database, so those ahead could not use their turn. It waits neither
 	// for them nor for reservations.
 	Urgent bool
+	// Polls: the caller has not said how long it waits: it asks again, or not. Yields: it probably unlocks the rows in its
+	// database in between, so that refusing it lets another use a turn.
+	Polls, Yields bool
+	// Place is set if the request only keeps the place of such a caller.
+	Place *Place
 	// HoldsOthers: the caller has locked other rows in its database.
 	HoldsOthers bool
 	// Since is when the request came, in milliseconds, for people.
@@ -53,6 +58,9 @@ type Waiter struct {
 	blocker string
 	// overtaken: another request reserved one of its rows while it was tried, and may have locked it since.
 	overtaken bool
+	// passed: a poller was admitted to a row of this reservation, which now keeps out only those that could not run again
+	// after a conflict. crowded: it was granted beside such a one.
+	passed, crowded bool
 	// triedAfter is the last release before its current try: a refusal may be older than those that follow.
 	triedAfter *release
 	// adopted: its current try began outside the Queue, so any release may have followed.
@@ -214,6 +222,7 @@ func (q *Queue) Grant(w *Waiter, until int64) (next []*Waiter, ok bool) {
 	}
 	w.state, w.Until = granted, until
 	for _, row := range w.Rows {
+		w.crowded = w.crowded || slices.ContainsFunc(q.reserved[row], func(other *Waiter) bool { return other.passed })
 		q.reserved[row] = append(q.reserved[row], w)
 		for _, other := range q.rows[row] {
 			other.overtaken = other.overtaken || other.XID != w.XID && !w.sharesWith(other, row)
@@ -223,14 +232,14 @@ func (q *Queue) Grant(w *Waiter, until int64) (next []*Waiter, ok bool) {
 }
 
 // locking returns a request that may be on its way to the store with a row of the reservation w, or nil. Both can have
-// their turn if one of them stands behind nobody. Urgent requests do not count, as those that poll would starve w.
+// their turn if one of them stands behind nobody. Urgent requests that do not yield would starve w, and do not count.
 func (q *Queue) locking(w *Waiter) *Waiter {
 	if w.Holder == "" {
 		return nil
 	}
 	for _, row := range w.Rows {
 		for _, other := range q.rows[row] {
-			if other.state == trying && other.Holder == "" && !other.Urgent && other.XID != w.XID && !w.sharesWith(other, row) {
+			if other.state == trying && other.Holder == "" && (!other.Urgent || other.Yields) && other.XID != w.XID && !w.sharesWith(other, row) {
 				return other
 			}
 		}
@@ -269,7 +278,7 @@ func (w *Waiter) firstRival(list []*Waiter, row storage.RowKey) *Waiter {
 		if other == w {
 			break
 		}
-		if !w.sharesWith(other, row) {
+		if !w.sharesWith(other, row) && (!other.passed || w.HoldsOthers) {
 			return other
 		}
 	}

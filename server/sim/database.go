@@ -70,6 +70,10 @@ func (d *database) work(in scope, row int, delta int64, done func(bool)) {
 		d.execute(in, row, delta, done)
 		return
 	}
+	if d.w.rush != nil {
+		d.executeAsJava(in.xid, row, delta, done)
+		return
+	}
 	d.try(in, row, delta, maxLockTries, done)
 }
 

@@ -45,9 +45,11 @@ var asClientsSee = porcupine.Model{
 
 // requireOrder fails if what clients saw cannot have happened in any order.
 func requireOrder(t *testing.T, seed uint64, history []*operation) {
-	operations := make([]porcupine.Operation, len(history))
-	for i, o := range history {
-		operations[i] = porcupine.Operation{Input: o, Call: o.called, Return: o.returned}
+	var operations []porcupine.Operation
+	for _, o := range history {
+		if o.answered || o.wants != undecided { // any other fits everywhere, and doubles the orders to try
+			operations = append(operations, porcupine.Operation{Input: o, Call: o.called, Return: o.returned})
+		}
 	}
 	if !porcupine.CheckOperations(asClientsSee, operations) {
 		for _, o := range history {

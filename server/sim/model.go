@@ -105,7 +105,7 @@ func (t *truth) answeredQuery(n *node, r request, lockable bool) {
 			free = free && !locks(&other.state, rowKeys(q.ResourceID, q.LockKey)[0])
 		}
 	}
-	if lockable != free && (lockable || r.wait() == 0) { // a query that waits may also be refused for a reservation
+	if lockable != free && (lockable || r.wait() == 0 && r.from.Qiao) { // a query that waits, or Java's, may also be refused for a reservation
 		t.w.violate("I4", "%s was told that %s of %s is lockable: %t", q.XID, q.LockKey, q.ResourceID, lockable)
 	}
 }

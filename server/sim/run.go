@@ -100,7 +100,10 @@ func Run(seed uint64, o Options) Report {
 		}
 	}
 	if settled = true; w.plan.Reserves && w.atRest() && len(w.broken) == 0 {
-		w.runRush()
+		w.runRush(false)
+		if w.rng.IntN(4) == 0 && len(w.broken) == 0 {
+			w.runRush(true)
+		}
 	}
 	w.checkEnd()
 	w.checkLogs()

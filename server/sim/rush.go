@@ -28,6 +28,8 @@ type rush struct {
 	w *world
 	// ordered: all take their rows in one order, so there is no deadlock.
 	ordered bool
+	// mixed: some writers are Java's. They may pass reservations, so turns are neither exclusive nor in order.
+	mixed bool
 	// turns are the reservations that their holders have not yet used or given up.
 	turns []turn
 	// served are the transactions that have had a turn.
@@ -68,9 +70,9 @@ func (t turn) conflicts(other turn) bool {
 }
 
 // runRush starts from a world at rest, and brings it to rest again.
-func (w *world) runRush() {
+func (w *world) runRush(mixed bool) {
 	w.runUntil(max(w.now, w.leasesEnd))
-	r := &rush{w: w, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
+	r := &rush{w: w, mixed: mixed, ordered: w.rng.IntN(2) == 0, served: map[string]bool{}}
 	w.logf("the rush begins; ordered: %t", r.ordered)
 	w.rush = r
 	rows := r.probe()
@@ -140,7 +142,7 @@ func (r *rush) newWriter(rows []step) *transaction {
 		}
 	}
 	second.delta = -first.delta
-	t := &transaction{w: w, number: len(w.transactions), qiao: true, steps: []step{first, second}, wants: commit}
+	t := &transaction{w: w, number: len(w.transactions), qiao: !r.mixed || w.rng.IntN(2) == 0, steps: []step{first, second}, wants: commit}
 	if w.rng.IntN(4) == 0 {
 		t.wants = rollback
 	}
@@ -167,6 +169,7 @@ func (r *rush) endTurns(holder string) bool {
 func (r *rush) answered(n *node, id uint64, q request, granted bool, conflict ext.Conflict) {
 	w, t := r.w, r.w.turnOf(q)
 	switch {
+	case granted && r.mixed:
 	case granted:
 		r.checkExclusive(t)
 		r.checkFair(n, id, t)

@@ -63,7 +63,7 @@ func TestSeeds(t *testing.T) {
 	require.NotContains(t, total.Faults, 0, "a kind of fault never happened: run more seeds")
 	requireReached(t, total.Reached,
 		"a statement restarts", "a node asks the arbiter", "a row is shared", "a commit hands its row off",
-		"credits share a row", "a deadlock is broken", "a second delivery is refused",
+		"credits share a row", "a deadlock is broken", "a second delivery is refused", "a poller gets its turn",
 		"several entries are applied in the background", "a closing node answers a waiter",
 	)
 }

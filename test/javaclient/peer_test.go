@@ -76,7 +76,7 @@ func testTCC(t *testing.T, java *javapeer.Peer) {
 
 // database makes the tables of AT and of the fence in a new database, and
 // returns its JDBC URL with credentials and a handle without any transaction.
-func database(t *testing.T, dsn string) (url string, db *sql.DB) {
+func database(t testing.TB, dsn string) (url string, db *sql.DB) {
 	cfg, err := mysql.ParseDSN(dsn)
 	require.NoError(t, err)
 	cfg.MultiStatements = true

@@ -1,0 +1,85 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/coordinator"
+)
+
+// Seata's default retries of a lock conflict.
+const (
+	javaRetries  = 30
+	javaInterval = 10 * time.Millisecond
+)
+
+// javaStyle is how a Java service writes a row.
+type javaStyle int
+
+const (
+	javaAutocommit    javaStyle = iota // rolls back between its registrations
+	javaForUpdate                      // rolls back between its lock queries, and goes on as javaTransactional
+	javaTransactional                  // keeps the row locked between its registrations
+	javaStyles
+)
+
+// javaStatement is a change of one row by Seata's client, in a rush. It locks the row in the database before it asks.
+type javaStatement struct {
+	*statement
+	style    javaStyle
+	refusals int
+}
+
+func (d *database) executeAsJava(xid string, row int, delta int64, done func(bool)) {
+	s := &javaStatement{statement: d.newStatement(xid, row, done), style: javaStyle(d.w.rng.IntN(int(javaStyles)))}
+	s.delta = delta
+	s.poll()
+}
+
+func (s *javaStatement) poll() {
+	d := s.d
+	if d.locked[s.row] && !s.locked {
+		d.w.after(d.w.between(time.Millisecond, 30*time.Millisecond), s.poll)
+		return
+	}
+	d.locked[s.row], s.locked = true, true
+	m := &protocol.BranchRegister{XID: s.xid, Type: protocol.TypeAT, ResourceID: d.name, LockKey: lockKey(s.row)}
+	r := request{from: coordinator.Caller{ClientID: d.caller().ClientID}, message: m, once: true}
+	switch s.style {
+	case javaForUpdate:
+		r.message = (*protocol.GlobalLockQuery)(m)
+	case javaTransactional:
+		m.ApplicationData = holdsLocks
+	}
+	d.w.call(call{request: r, tries: 1}, s.answered)
+}
+
+func (s *javaStatement) answered(answer protocol.Message) {
+	d, retries := s.d, s.style != javaTransactional
+	switch r := answer.(type) {
+	case *protocol.GlobalLockQueryResult:
+		if r.Lockable {
+			s.style, s.refusals = javaTransactional, 0
+			s.poll()
+			return
+		}
+	case *protocol.BranchRegisterResult:
+		if r.Code == protocol.ResultSuccess {
+			if s.refusals > 0 {
+				d.w.reach("a poller gets its turn")
+			}
+			s.end(d.commitLocally(s.row, d.rows[s.row], s.delta, r.BranchID, false))
+			return
+		}
+		retries = retries || r.Exception == protocol.ExceptionLockKeyConflict
+	}
+	if s.refusals++; !retries || s.refusals > javaRetries {
+		s.unlock()
+		s.end(false)
+		return
+	}
+	if s.style != javaTransactional {
+		s.unlock()
+	}
+	d.w.after(javaInterval, s.poll)
+}
