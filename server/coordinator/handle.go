@@ -227,16 +227,20 @@ type registration struct {
 }
 
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
+	key, pieces := withBinaryKeys(from, m.LockKey)
+	if pieces > 0 {
+		more.Shared, more.Groups = pieces, ""
+	}
 	r := &registration{
-		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait),
+		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait),
 		m:           m, qiao: from.Qiao, reply: reply,
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
-			LockKey: m.LockKey, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
+			LockKey: key, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
 		},
 	}
 	r.asker = r
-	r.event.Shared, r.event.Groups = c.sharing(m.LockKey, more.Shared, more.Groups)
+	r.event.Shared, r.event.Groups = c.sharing(key, more.Shared, more.Groups)
 	r.share(r.event.Shared, r.event.Groups)
 	r.start(m.Type == protocol.TypeAT && c.locks.reserving())
 }
@@ -249,6 +253,12 @@ func (r *registration) try() {
 func (r *registration) onReply(answer txn.Reply, err error) {
 	if held := lockHeld(err); held != nil {
 		r.onConflict(held)
+		return
+	}
+	if r.event.LockKey != r.m.LockKey && errors.Is(err, storage.ErrUnfit) {
+		// The SDK's name of a binary key is too long for the store, so the SDK cannot lock that row either.
+		r.event.LockKey, r.event.Shared = r.m.LockKey, 0
+		r.try()
 		return
 	}
 	result := &protocol.BranchRegisterResult{TxResult: r.c.head(answer, err, protocol.ExceptionBranchRegisterFailed), BranchID: answer.BranchID}
@@ -330,15 +340,17 @@ type lockQuestion struct {
 }
 
 func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
-	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, m.LockKey, m.ApplicationData, more.Wait), qiao: from.Qiao, reply: reply}
+	key, pieces := withBinaryKeys(from, m.LockKey)
+	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait), qiao: from.Qiao, reply: reply}
 	q.asker = q
+	q.share(c.sharing(key, pieces, ""))
 	q.start(q.Yields && c.locks.reserving())
 }
 
 func (q *lockQuestion) try() {
 	rows, err := storage.RowKeys(q.resource, q.lockKey)
 	if err == nil {
-		err = q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows) // whoever releases a lock may ask again
+		err = q.checkLocks(rows) // whoever releases a lock may ask again
 	}
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)

@@ -77,3 +77,17 @@ func (r *reservation) checkLocks(ctx context.Context) error {
 	}
 	return nil
 }
+
+// checkLocks differs from a reservation's in that it never anticipates a commit.
+func (q *lockQuestion) checkLocks(rows []storage.RowKey) error {
+	if q.Shared == nil {
+		return q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows)
+	}
+	for i, row := range rows {
+		err := q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows[i:i+1])
+		if held := lockHeld(err); err != nil && (held == nil || !q.Shared[row] || !held.Holder.Shared || held.Holder.Group != "") {
+			return err
+		}
+	}
+	return nil
+}

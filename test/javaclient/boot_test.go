@@ -67,6 +67,9 @@ func TestSpringBootUndoesOnlyWhatItRestores(t *testing.T) {
 		t.Run("MariaDB", func(t *testing.T) { maria.testChanges(t, "MariaDB", mariaDBChanges()) })
 		t.Run("Go undoes Java's arrays", pg.testJavasArrays)
 		t.Run("rollbacks wait for Go", pg.testWaitForGo)
+		if version != "2.5.0" {
+			t.Run("binary keys", my.testBinaryKeys)
+		}
 	})
 }
 

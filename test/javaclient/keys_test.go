@@ -176,3 +176,20 @@ func (m *mixed) testNoPrimaryKey(t *testing.T) {
 		require.Equal(t, "Rollbacked", m.java.Must(javapeer.Command{"op": "rollback", "xid": x}).Status)
 	}
 }
+
+// testBinaryKeys needs a client of 2.6 or newer: older ones send the address of the array.
+func (m *mixed) testBinaryKeys(t *testing.T) {
+	for table, key := range map[string]string{"uuids": "k", "tenant_uuids": "tenant, k"} {
+		execAll(t, m.plain, "CREATE TABLE "+table+" (tenant INT, k BINARY(16), n INT UNIQUE, v INT, PRIMARY KEY ("+key+"))",
+			"INSERT INTO "+table+" VALUES (7, x'019b807f01', 1, 0), (7, x'019b807f02', 2, 0), (7, x'019b807f03', 3, 0)")
+		change := func(n int) string { return fmt.Sprintf("UPDATE %s SET v = v + 1 WHERE n = %d", table, n) }
+		x, y := begin(m.java), begin(m.java)
+		require.Empty(t, m.inJava(x, change(1)).Error)
+		assert.Empty(t, m.inJava(y, change(2)).Error, "another row")
+		assert.NotEmpty(t, m.inJava(y, change(1)).Error)
+		m.conflict(t, true, m.inGo(t, y, change(1)))
+		require.NoError(t, m.inGo(t, x, change(3)))
+		assert.NotEmpty(t, m.inJava(y, change(3)).Error)
+		assert.Equal(t, "1\n1\n1\n", m.dump(t, "SELECT v FROM "+table))
+	}
+}
