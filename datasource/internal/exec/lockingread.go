@@ -23,7 +23,7 @@ func lockingRead(ctx context.Context, s *step) (Result, error) {
 		err = s.tx.locker.tryReserve(ctx, s.lockedByRead)
 	}
 	if err == nil && !locks.Empty() {
-		err = s.tx.locker.awaitFree(ctx, locks.String())
+		err = s.tx.locker.requeueIfPassed(s.tx.locker.awaitFree(ctx, locks.String()), s.lockedByRead)
 	}
 	for i := 0; i < len(locked) && err == nil; i++ {
 		err = s.protectRead(ctx, s.Targets[i].Table, locked[i])

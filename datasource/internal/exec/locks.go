@@ -76,6 +76,7 @@ func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err erro
 		l.tx.scope.Caller.Registered()
 		l.source.Watch.Hold(l.tx.scope.XID, keys.text)
 	}
+	l.notePassed(err)
 	return id, err
 }
 

@@ -52,6 +52,8 @@ type Source struct {
 	countsFound atomic.Pointer[bool]
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
 	exclusiveUntil atomic.Int64
+	// passersUntil is the one that notePassed has set.
+	passersUntil atomic.Int64
 }
 
 // forgetSchema drops all that is cached of the catalogue.

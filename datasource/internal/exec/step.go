@@ -92,7 +92,10 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 		err = s.tx.locker.queueIfMatched(ctx, s)
 	}
 	if err == nil && writes && s.touchesRows() && s.tx.locker.triesFirst() {
-		err = s.tx.locker.tryReserve(ctx, s.journal.lockKey())
+		keys := s.journal.lockKey()
+		if err = s.tx.locker.tryReserve(ctx, keys); err == nil {
+			err = s.tx.locker.confirmTurn(ctx, keys)
+		}
 	}
 	return result, err
 }

@@ -1,0 +1,62 @@
+package isolation
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// pass does what Java's @Transactional does: it has the item in the database when a sale gets its turn, and registers
+// first. It holds the global lock until the sale has let go of the row.
+func (s *shop) pass(t *testing.T, passed sale) error {
+	c, db, result := s.services[0].client, s.services[0].dbs[0], make(chan error, 1)
+	resource, err := datasource.MySQLResourceID(s.dsn)
+	require.NoError(t, err)
+	lock := func() *sql.Tx {
+		tx, err := db.BeginTx(t.Context(), nil)
+		require.NoError(t, err)
+		require.NoError(t, tx.QueryRow("SELECT sold FROM item WHERE id = 1 FOR UPDATE").Scan(new(int)))
+		return tx
+	}
+	local := lock()
+	go func() {
+		result <- c.TM().Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error { return passed(ctx, db) })
+	}()
+	require.Eventually(t, func() bool {
+		return db.QueryRow("SELECT 1 FROM information_schema.processlist WHERE db = DATABASE() AND id <> CONNECTION_ID() "+
+			"AND info LIKE '%item%FOR UPDATE%' AND time_ms > 200").Scan(new(int)) == nil
+	}, patience, 20*time.Millisecond)
+	require.NoError(t, c.TM().Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+		_, err := c.RM().RegisterBranch(ctx, rm.Registration{
+			XID: xid.FromContext(ctx), Type: protocol.TypeAT, ResourceID: resource, LockKey: "item:1", HoldsLocks: true,
+		})
+		require.NoError(t, err)
+		require.NoError(t, local.Rollback())
+		return lock().Rollback()
+	}))
+	return <-result
+}
+
+func TestAFirstStatementThatIsPassedQueuesAgain(t *testing.T) {
+	open := func() *shop { return openShop(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t)) }
+	s := open()
+	require.NoError(t, s.pass(t, inTx(0, "SELECT sold FROM item WHERE id = 1 FOR UPDATE", sell)))
+	require.Equal(t, 1, s.sold(t))
+
+	s = open()
+	_ = s.pass(t, inTx(0, sell)) // the data source learns that there are such writers
+	before := s.sold(t)
+	require.NoError(t, s.pass(t, inTx(0, sell)))
+	require.Equal(t, before+1, s.sold(t))
+}
