@@ -116,7 +116,7 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r r
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errRequestTimeout)
 	defer cancel()
 	s := retryState{kind: kindOf(r.message), key: r.key != ""}
-	all := attempts{pool: c.pool}
+	all := attempts{pool: c.pool, limit: timeout}
 	var last *link
 	var cause error
 	for v := retryAny; ; s.retries++ {
@@ -137,6 +137,12 @@ func (c *Client) call(ctx context.Context, timeout time.Duration, op string, r r
 		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao()
 		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
 		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
+		if cause == nil && ctx.Err() != nil && errors.Is(h.err, ctx.Err()) && context.Cause(ctx) != errRequestTimeout && !l.unresponsive() {
+			if late := all.late; s.kind == kindBegin && late != nil {
+				c.spawn(func() { c.rollBackLateBegin(late, timeout) })
+			}
+			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: abandoned{h.cause(), ended(ctx)}}
+		}
 		switch v = s.next(); v {
 		case returnResponse:
 			return reply{h.answer, earlier, !s.qiao}, nil
@@ -196,9 +202,10 @@ func (h attemptResult) cause() error {
 // attempts tracks the attempts of one request. Late responses still count, so that a slow node does not fail a
 // request that it would have answered.
 type attempts struct {
-	pool    *pool
-	timeout time.Duration
-	late    chan attemptResult
+	pool *pool
+	// timeout is that of one attempt, and limit that of the request, whatever its caller's deadline.
+	timeout, limit time.Duration
+	late           chan attemptResult
 }
 
 // send sends r to l and waits for a response, possibly to an earlier attempt. If a duplicate of r is harmless, the
@@ -226,7 +233,11 @@ func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
 		a.timeout = r.keptFor + max((time.Until(until)-r.keptFor)/attemptsPerTimeout, minAttemptTimeout)
 		a.late = make(chan attemptResult, lateAnswers)
 	}
-	l.conn.Ask(message, head, time.Until(until), func(answer rpc.Response, err error) {
+	wait := time.Until(until)
+	if begins { // for rollBackLateBegin
+		wait = a.limit
+	}
+	l.conn.Ask(message, head, wait, func(answer rpc.Response, err error) {
 		if begins && err == nil {
 			l.throttle.record(answer, time.Now())
 		}

@@ -9,7 +9,7 @@ import (
 var ErrUnavailable = errors.New("no coordinator is available")
 
 // Unavailable is the error of a request that no coordinator answered, or none could
-// carry out because their store failed or was full.
+// carry out because their store failed or was full. That includes a request whose caller has stopped waiting.
 type Unavailable struct {
 	// Op names the request, such as "begin", "commit" or "register branch".
 	Op string
@@ -23,6 +23,9 @@ func (e *Unavailable) Error() string {
 	carried := "it may have been carried out"
 	if e.SafeToRetry {
 		carried = "it was not carried out"
+	}
+	if _, ok := e.Cause.(interface{ Abandoned() }); ok { // the coordinators are not to blame
+		return fmt.Sprintf("%s: %v; %s", e.Op, e.Cause, carried)
 	}
 	return fmt.Sprintf("%s: %v; %s: %v", e.Op, ErrUnavailable, carried, e.Cause)
 }

@@ -18,7 +18,10 @@ import (
 // rolled back, unless it is wrap.ErrOutcomeUnknown.
 func (t *Tx) Commit(ctx context.Context) (err error) {
 	t.op.AbortsWith(nil) // the outcome is open from here on
-	defer func() { t.op.Done(err) }()
+	defer func() {
+		err = blameContext(ctx, err)
+		t.op.Done(err)
+	}()
 	defer t.end()
 	switch changed := len(t.journal.entries) > 0; {
 	case !t.scope.Protected():

@@ -65,7 +65,7 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 
 // Execute runs a request in a protected scope.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
-	defer func() { err = c.advise(ctx, c.markDeadlock(err)) }()
+	defer func() { err = c.advise(ctx, blameContext(ctx, c.markDeadlock(err))) }()
 	script, err := c.split(ctx, scope, r)
 	if err != nil {
 		return result, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -54,4 +55,24 @@ func (c *Conn) advise(ctx context.Context, err error) error {
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
 	}
 	return err
+}
+
+// interrupted is the error of a connection that the driver has given up because the caller's context ended.
+type interrupted struct{ err, ended error }
+
+// brokenConnection matches what the drivers say then. It goes by the text, since COMMIT hides driver.ErrBadConn.
+var brokenConnection = regexp.MustCompile(`(driver: )?bad connection|invalid connection|conn closed`)
+
+func (i interrupted) Error() string {
+	return brokenConnection.ReplaceAllLiteralString(i.err.Error(), i.ended.Error())
+}
+
+func (i interrupted) Unwrap() []error { return []error{i.err, i.ended} }
+
+// blameContext names the true reason for such an error.
+func blameContext(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() == nil || !brokenConnection.MatchString(err.Error()) {
+		return err
+	}
+	return interrupted{err, ctx.Err()}
 }
