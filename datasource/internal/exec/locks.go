@@ -23,6 +23,8 @@ type locker struct {
 	source *Source
 	// owner is the global transaction whose locks are no obstacle, such as that of a TCC try.
 	owner string
+	// alias is set by queuesAs.
+	alias string
 	// key names the local transaction to the coordinator.
 	key string
 	// reserved is the set of lock keys whose turn it has under that name, and grants lists its turns under all names.
@@ -82,7 +84,13 @@ func (l *locker) register(ctx context.Context, keys lockKey) (id int64, err erro
 
 // awaitFree returns a lock conflict if another global transaction holds one of the rows.
 func (l *locker) awaitFree(ctx context.Context, keys string) error {
-	x := cmp.Or(l.tx.scope.XID, xid.Owner(ctx), l.owner)
+	x := cmp.Or(l.tx.scope.XID, xid.Owner(ctx), l.owner, l.alias)
+	if supported, _ := l.source.Optional.Reservations(); supported && l.tx.scope.LocksOnly && !l.tx.implicit {
+		// A check that waits would queue behind reservations, whose holders may be waiting for these rows in the database.
+		if err := l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys); !canWait(err) {
+			return err
+		}
+	}
 	return l.holding(ctx, x, lockKey{text: keys}, func(wait time.Duration) error {
 		if c := l.source.Optional.HoldingAwaiter; c != nil {
 			return c.AwaitLocksHolding(ctx, x, protocol.TypeAT, l.source.ResourceID, keys, wait)

@@ -3,6 +3,7 @@ package exec
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strings"
@@ -14,10 +15,19 @@ import (
 
 func (l *locker) startStatement(st *sqlparse.Statement) {
 	l.deadline, l.queues = time.Now().Add(l.source.QueueWait), false
-	if l.tx.scope.XID != "" && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
+	if (l.tx.scope.XID != "" || !l.tx.implicit) && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
 		supported, bypassed := l.source.Optional.Reservations()
 		l.queues = supported && (!l.tx.implicit || bypassed) // else the registration takes the turn
 	}
+}
+
+// queuesAs returns the XID of the reservations. Outside of global transactions, a random name ties them together.
+func (l *locker) queuesAs() string {
+	if x := cmp.Or(l.tx.scope.XID, l.owner, l.alias); x != "" {
+		return x
+	}
+	l.alias = "local-" + rand.Text()
+	return l.alias
 }
 
 func lockClauseHas(st *sqlparse.Statement, word string) bool {
@@ -37,7 +47,7 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 		return nil
 	}
 	err := l.source.Optional.Reserver.ReserveLocks(ctx, rm.Reservation{
-		XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared, Groups: keys.groups,
+		XID: l.queuesAs(), ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared, Groups: keys.groups,
 		Holder: l.holder(), Wait: wait, HoldsLocks: !l.canLetGo(),
 	})
 	if errors.Is(err, rm.ErrLockConflict) && ctx.Err() == nil {
@@ -65,7 +75,8 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 	if lost := p.unpark(ctx); lost != nil {
 		return cmp.Or(err, lost)
 	}
-	if errors.Is(err, rm.ErrDeadlock) || ctx.Err() != nil {
+	// Local transactions may deadlock among themselves, and their programs expect the database's error for that.
+	if errors.Is(err, rm.ErrDeadlock) && !l.tx.scope.LocksOnly || ctx.Err() != nil {
 		return err
 	}
 	if canWait(err) {

@@ -43,7 +43,7 @@ func (s *step) matched() lockKey {
 	if !plan.Writes(s.Statement) {
 		return s.lockedByRead
 	}
-	if !s.tx.used {
+	if !s.tx.used || s.Strategy == plan.CheckThenRun {
 		return s.journal.lockKey()
 	}
 	locks := s.journal.source.EmptyLocks
@@ -110,7 +110,7 @@ func (l *locker) releaseHolders(grants []grant) {
 
 func (l *locker) releaseHolder(holder string) {
 	l.source.Optional.Reserver.ReleaseLocks(context.Background(),
-		rm.Reservation{XID: l.tx.scope.XID, ResourceID: l.source.ResourceID, Holder: holder})
+		rm.Reservation{XID: l.queuesAs(), ResourceID: l.source.ResourceID, Holder: holder})
 }
 
 // covers reports whether k names all rows of other.
