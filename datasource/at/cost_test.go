@@ -97,7 +97,7 @@ var works = []work{
 		}
 		return tx.Commit()
 	}},
-	{"replace", 2, 4, 1, 9, func(ctx context.Context, db *sql.DB) error {
+	{"replace", 2, 5, 1, 11, func(ctx context.Context, db *sql.DB) error {
 		_, err := db.ExecContext(ctx, "REPLACE INTO cost (id, name, n) VALUES (?, ?, ?)", 1, "one", 1)
 		return err
 	}},

@@ -338,7 +338,7 @@ func TestUnclearUpsertsAreRefused(t *testing.T) {
 			ctx, _ := e.global()
 			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
 			require.NoError(t, err)
-			_, err = tx.Query("REPLACE INTO given VALUES (1, 'a') RETURNING id")
+			_, err = tx.Query("REPLACE INTO given VALUES (1, 'a'), (1, 'b') RETURNING id")
 			require.ErrorContains(t, err, "READ COMMITTED")
 			require.NoError(t, tx.Commit())
 		}
@@ -470,7 +470,7 @@ func TestAnUpsertWhoseCountProvesNothingIsRefused(t *testing.T) {
 		for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead} {
 			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
 			require.NoError(t, err)
-			_, err = tx.ExecContext(ctx, "INSERT INTO stock (id, n) VALUES (9, 1) ON DUPLICATE KEY UPDATE n = 1")
+			_, err = tx.ExecContext(ctx, "INSERT INTO stock (id, n) SELECT 9, 1 ON DUPLICATE KEY UPDATE n = 1")
 			if level == sql.LevelRepeatableRead {
 				require.NoError(t, err)
 			} else {

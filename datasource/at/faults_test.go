@@ -308,11 +308,9 @@ func TestRowsThatMoveAreNoticed(t *testing.T) {
 	cases := map[string]struct{ statement, move string }{
 		"update":                         {"UPDATE stock SET note = 'big' WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
 		"update beside a row that stays": {"UPDATE stock SET note = 'b' WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
+		"upsert without a guard":         {"INSERT IGNORE INTO stock VALUES (9, 1, 'mine') ON DUPLICATE KEY UPDATE note = 'mine'", "INSERT INTO stock VALUES (9, 90, 'new')"},
+		"replace beside an old row":      {"REPLACE INTO stock VALUES (1, 1, 'a'), (9, 1, 'mine')", "INSERT INTO stock VALUES (9, 90, 'new')"},
 		"delete":                         {"DELETE FROM stock WHERE n >= 20", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"upsert":                         {"INSERT INTO stock VALUES (9, 1, 'mine') ON DUPLICATE KEY UPDATE note = 'mine'", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"upsert beside a row that stays": {"INSERT INTO stock VALUES (1, 1, 'a'), (9, 1, 'mine') ON DUPLICATE KEY UPDATE note = VALUES(note)", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"replace":                        {"REPLACE INTO stock VALUES (9, 1, 'mine')", "INSERT INTO stock VALUES (9, 90, 'new')"},
-		"insert ignore":                  {"INSERT IGNORE INTO stock VALUES (9, 1, 'mine')", "INSERT INTO stock VALUES (9, 90, 'new')"},
 	}
 	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
 		f := e.inner.(*faulty)

@@ -57,3 +57,27 @@ func (st *Statement) WithDefaults(parse func(string, Mode) (*Statement, error), 
 		s.sql[s.tokens[whole.to-1].end:]
 	return parse(text, st.rules.mode)
 }
+
+// WithAssignment adds a last assignment to the ON DUPLICATE KEY UPDATE of text, which is a form of the statement.
+// A REPLACE becomes an INSERT with that assignment alone. It reports false if placeholders would follow the assignment,
+// or if the statement sets variables, which a failure would not take back.
+func (st *Statement) WithAssignment(text, assignment string) (string, bool) {
+	s, err := scan(st.rules, text)
+	if err != nil {
+		return "", false
+	}
+	end := len(s.tokens)
+	for i, t := range s.tokens {
+		switch {
+		case i > end && t.kind == tokenParam, s.punct(i, ':') && s.punct(i+1, '='):
+			return "", false
+		case st.Head != "" && i < end && t.depth == 0 && s.word(i, "RETURNING") && !s.punct(i-1, '.'):
+			end = i
+		}
+	}
+	verb, at := s.tokens[0], s.tokens[end-1].end
+	if s.word(0, "REPLACE") {
+		return text[:verb.start] + "INSERT" + text[verb.end:at] + " ON DUPLICATE KEY UPDATE " + assignment + text[at:], true
+	}
+	return text[:at] + ", " + assignment + text[at:], true
+}

@@ -14,6 +14,8 @@ type Capabilities struct {
 	RowLocks bool
 	// ScanLocks means that a locking read locks all that it scans, and that a plain read starts the transaction's snapshot.
 	ScanLocks bool
+	// UnionLookups means that rows are best locked by a UNION with one SELECT for each key.
+	UnionLookups bool
 	// ErrorAborts means that any failed statement aborts the transaction, back to a savepoint.
 	ErrorAborts bool
 	// LateErrors means that the server may roll the transaction back after it has sent a query's first rows.
@@ -121,6 +123,16 @@ type KeyFinder interface {
 	Evaluate(expression string) string
 	// Evaluated converts that column's value, which is not NULL, and returns it also as a literal for the column c.
 	Evaluated(c schema.Column, v any) (value any, literal string, err error)
+}
+
+// UpsertGuard is a database in which the search for a missing row locks a gap, and an upsert can be made to fail instead.
+type UpsertGuard interface {
+	// CanGuard reports whether FailUnless works for a table.
+	CanGuard(table *schema.Table) bool
+	// FailUnless returns an assignment that changes nothing, and fails its statement unless the row has one of the keys.
+	FailUnless(qualifier string, table *schema.Table, keys [][]any) Statement
+	// ForShare is the clause of a read that takes shared locks.
+	ForShare() string
 }
 
 // WriteCounter is a database that may hide triggers from a user, but counts what they write.

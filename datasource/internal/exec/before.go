@@ -38,6 +38,9 @@ func readBefore(ctx context.Context, s *step, t plan.Target) (b before, err erro
 	if err == nil {
 		b.cascade, err = findCascade(ctx, s, t, b.rows)
 	}
+	if err == nil && (s.Strategy == plan.Images || s.Strategy == plan.ImageReturning) && len(b.rows.Rows) < max(len(s.KnownRows().Rows), 1) {
+		err = s.expectLateRows(ctx)
+	}
 	return b, err
 }
 

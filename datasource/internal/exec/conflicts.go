@@ -8,6 +8,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 )
 
 const (
@@ -24,23 +25,36 @@ type conflicts struct {
 	certain image.Image
 	// found is the set of the statement's own rows whose searches had a result; exact counts exact searches only.
 	found, exact map[int]bool
+	// hits are the searches that had a result.
+	hits []plan.Conflict
 }
 
-// findConflicts runs the plan's searches. Each index has a SELECT of its own, because an OR might lock the whole table.
-func findConflicts(ctx context.Context, s *step) (c conflicts, err error) {
+// conflictQuery selects the number of a search, and list. Each has a SELECT of its own, because an OR might lock the
+// whole table.
+func conflictQuery(s *step, searches []plan.Conflict, list, lock string) (query dialect.Statement) {
+	d, table := s.dialect, s.Targets[0].Table
+	parts := make([]string, len(searches))
+	for i, search := range searches {
+		var where string
+		where, query.Args = search.Where(d, table, query.Args)
+		parts[i] = fmt.Sprintf("SELECT '%d', %s FROM %s WHERE %s%s%s", i, list, table.Quoted(d.ID()), where, d.NoLimit(), lock)
+	}
+	query.SQL = d.UnionAll(parts)
+	return query
+}
+
+// findConflicts runs searches with the lock of an UPDATE.
+func findConflicts(ctx context.Context, s *step, searches []plan.Conflict) (conflicts, error) {
+	return searchConflicts(ctx, s, searches, s.dialect.ForUpdate(dialect.LockValues, ""))
+}
+
+func searchConflicts(ctx context.Context, s *step, searches []plan.Conflict, lock string) (c conflicts, err error) {
 	d, table := s.dialect, s.Targets[0].Table
 	columns := image.Columns(table)
 	c = conflicts{rows: image.Image{Table: table.FullName()}, found: map[int]bool{}, exact: map[int]bool{}}
-	for chunk := range slices.Chunk(s.Conflicts, searchesPerQuery) {
-		parts := make([]string, len(chunk))
-		var args []any
-		for i, search := range chunk {
-			var where string
-			where, args = search.Where(d, table, args)
-			parts[i] = fmt.Sprintf("SELECT '%d', %s FROM %s WHERE %s%s%s",
-				i, d.SelectList("", columns), table.Quoted(d.ID()), where, d.NoLimit(), d.ForUpdate(dialect.LockValues, ""))
-		}
-		values, err := s.rows.Session.Query(ctx, d.UnionAll(parts), args...)
+	for chunk := range slices.Chunk(searches, searchesPerQuery) {
+		query := conflictQuery(s, chunk, d.SelectList("", columns), lock)
+		values, err := s.rows.Session.Query(ctx, query.SQL, query.Args...)
 		if err != nil {
 			return c, fmt.Errorf("rows of table %s that the INSERT meets: %w", table.Name, err)
 		}
@@ -48,9 +62,13 @@ func findConflicts(ctx context.Context, s *step) (c conflicts, err error) {
 		if err != nil {
 			return c, err
 		}
+		hit := make([]bool, len(chunk))
 		for i, row := range rows.Rows {
 			n, _ := dialect.Int(values[i][0])
 			search := chunk[n]
+			if !hit[n] {
+				hit[n], c.hits = true, append(c.hits, search)
+			}
 			if c.found[search.Row] = true; search.Inexact == nil {
 				if c.exact[search.Row] = true; !search.Partial {
 					c.certain.Rows = append(c.certain.Rows, row)
@@ -66,6 +84,9 @@ func findConflicts(ctx context.Context, s *step) (c conflicts, err error) {
 // lockConflicts is findConflicts before the statement runs. It refuses an inexact search that finds too many rows, or
 // behind whose back another transaction could insert one.
 func lockConflicts(ctx context.Context, s *step) (conflicts, error) {
+	if s.foreseen != nil {
+		return *s.foreseen, nil
+	}
 	table, first := s.Targets[0].Table, true
 	for _, search := range s.Conflicts {
 		if search.Inexact == nil {
@@ -84,5 +105,5 @@ func lockConflicts(ctx context.Context, s *step) (conflicts, error) {
 			return conflicts{}, cmp.Or(err, search.Inexact)
 		}
 	}
-	return findConflicts(ctx, s)
+	return findConflicts(ctx, s, s.Conflicts)
 }

@@ -79,6 +79,9 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
 	e.Strategy, e.RoundTrips = strings.Join(stages, ", then "), roundTrips(s, steps)
+	if len(s.Conflicts) > 0 && s.guardable() {
+		e.RoundTrips = slices.Insert(e.RoundTrips, 0, "look for existing rows, on another connection")
+	}
 	const unshared = "they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release"
 	if debit, fallback := s.Debit(); debit && len(s.Targets[0].Table.Rising) > 0 {
 		e.Strategy += ", as a change of counters"

@@ -14,12 +14,13 @@ import (
 // maxReplans bounds how often one statement is planned again while migrations keep changing its tables.
 const maxReplans = 5
 
-// execute runs a statement, and is the one place that decides whether it runs again within the transaction:
+// execute runs a statement, and decides whether all of it runs again within the transaction:
 //
 //   - A schema check has found a migration: it is planned again.
 //   - A stale cache could explain its failure, or its refusal: the tables are read again, and it gets one more attempt.
 //   - It is the first statement, and its rows turn out to be taken: it queues for them without holding any lock.
 //   - It is the first statement, and has lost a conflict in the database, as it may when it runs before its turn.
+//   - It is the first statement, and a row has begun to match after its before image.
 //
 // An attempt that has changed rows, or aborted the transaction, is repeated only if the transaction can restart.
 func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (Result, error) {
@@ -32,7 +33,7 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 	}
 	t.locker.startStatement(r.Parsed)
 	granted := len(t.locker.grants)
-	for replans, reloaded := 0, 0; ; {
+	for replans, reloaded, rematches := 0, 0, 0; ; {
 		s := newStep(t, r, args, reads)
 		result, err := s.execute(ctx)
 		t.conn.session.checks = nil
@@ -51,6 +52,9 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		case errors.Is(err, errSchemaChanged):
 			replans++
 			again = replans <= maxReplans
+		case s.lateRows && t.restartable() && errors.Is(err, ErrRowsMoved) && rematches < maxRematches:
+			rematches++
+			again = true
 		case s.suspectsSchema(err):
 			for _, name := range s.names {
 				s.dialect.Tables().Invalidate(name.Schema, name.Table)

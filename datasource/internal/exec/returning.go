@@ -23,6 +23,9 @@ const originColumns = 2
 func returning(ctx context.Context, s *step) (_ Result, err error) {
 	t := s.Targets[0]
 	b := before{Target: t, cascade: &cascade{step: s}}
+	if s.lateRows = s.Strategy == plan.PipelinedImage; s.lateRows && !s.tx.restartable() && s.isConditional() {
+		s.Strategy = plan.ImageReturning // the image shows whether the statement needs a savepoint
+	}
 	if s.Strategy == plan.ImageReturning {
 		if b, err = readBefore(ctx, s, t); err != nil {
 			return Result{}, err

@@ -37,7 +37,14 @@ type step struct {
 	// written is what the server has counted for it, if countsWrites.
 	written      dialect.Writes
 	countsWrites bool
+	// foreseen are the only rows that a guarded upsert can change. It is nil for other statements.
+	foreseen *conflicts
+	// lateRows and hasSavepoint are set by expectLateRows.
+	lateRows, hasSavepoint bool
 }
+
+// strategy runs a statement, and records what it has changed.
+type strategy func(context.Context, *step) (Result, error)
 
 func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
 	c := t.conn
@@ -81,7 +88,7 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 	if err := s.tx.locker.queueBefore(ctx, s); err != nil {
 		return result, err
 	}
-	if writes && !s.LocksOnly {
+	if s.journal.recent = nil; writes && !s.LocksOnly {
 		if result, err = guardTriggers(ctx, s); err == nil {
 			err = s.tx.guard.check(ctx, s.tx.conn)
 		}
@@ -120,11 +127,11 @@ func (s *step) runStrategy(ctx context.Context) (Result, error) {
 	case plan.LockReturning, plan.LockThenSelect:
 		return lockingRead(ctx, s)
 	case plan.Images, plan.ImagesByKeys:
-		return betweenImages(ctx, s)
+		return rematch(ctx, s, betweenImages)
 	case plan.MultiTable:
 		return multiTable(ctx, s)
 	case plan.Returning, plan.ImageReturning, plan.PipelinedImage:
-		return returning(ctx, s)
+		return rematch(ctx, s, returning)
 	case plan.WritableCTE:
 		return writableCTE(ctx, s)
 	case plan.InsertByKeys:
@@ -142,9 +149,12 @@ func (s *step) runStrategy(ctx context.Context) (Result, error) {
 	case plan.CheckThenRun:
 		return checkThenRun(ctx, s)
 	case plan.Upsert:
-		return upsert(ctx, s)
+		return guardUpsert(ctx, s, upsert)
 	case plan.UpsertReturning:
-		return upsertReturning(ctx, s)
+		if s.caps.ReturnsImages {
+			return rematch(ctx, s, upsertReturning)
+		}
+		return guardUpsert(ctx, s, upsertReturning)
 	case plan.EvaluateKeys, plan.SelectRows, plan.AskZero:
 		if err := refine(ctx, s); err != nil {
 			return Result{}, err
@@ -196,6 +206,13 @@ type outcome struct {
 }
 
 func (s *step) send(ctx context.Context, cmd Command) (outcome, error) {
+	if s.needsGuard() {
+		return sendGuarded(ctx, s, cmd)
+	}
+	return s.sendAsIs(ctx, cmd)
+}
+
+func (s *step) sendAsIs(ctx context.Context, cmd Command) (outcome, error) {
 	var result Result
 	written, err := s.counting(ctx, func() (err error) {
 		if plan.Writes(s.Statement) {
@@ -235,6 +252,9 @@ func (s *step) extended(list string, n int) Command {
 
 // phantomLevel names the isolation level if others can insert rows that a locking read has not found.
 func (s *step) phantomLevel(ctx context.Context) (string, error) {
+	if s.foreseen != nil { // the statement would not touch them
+		return "", nil
+	}
 	return s.dialect.PhantomLevel(ctx, s.session, s.tx.options.Isolation)
 }
 

@@ -28,7 +28,7 @@ func guardTriggers(ctx context.Context, s *step) (result Result, err error) {
 	}
 	j := s.journal
 	entries, size := len(j.entries), j.size
-	j.recent, s.countsWrites = nil, s.HidesWrites()
+	s.countsWrites = s.HidesWrites()
 	if result, err = s.runStrategy(ctx); err != nil {
 		return result, err
 	}

@@ -42,6 +42,8 @@ type Tx struct {
 	used bool
 	// readCatalog means that AT may have started its snapshot, for lack of another connection.
 	readCatalog bool
+	// subtransactions counts the savepoints of expectLateRows.
+	subtransactions int
 	// op is what the global commit waits for.
 	op *inflight.Op
 

@@ -35,7 +35,19 @@ func upsert(ctx context.Context, s *step) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	now, err := findConflicts(ctx, s)
+	if t.Statement.Conflict == sqlparse.Skip && out.count == 0 {
+		return out.Result, nil
+	}
+	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) { // it was a plain INSERT
+		if keys, generated, err := s.NewKeys(); err == nil && generated >= 0 && len(t.Table.PrimaryKey) == 1 {
+			after, err := readInserted(ctx, s, out, keys, generated, len(keys))
+			if err != nil {
+				return Result{}, err
+			}
+			return out.Result, s.journal.record(t.Table, image.Image{}, after)
+		}
+	}
+	now, err := findUpserted(ctx, s)
 	if err != nil {
 		return Result{}, err
 	}
@@ -118,6 +130,9 @@ func upsertReturning(ctx context.Context, s *step) (Result, error) {
 	}
 	if b.rows = old.rows; err == nil {
 		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
+	}
+	if err == nil && s.caps.ReturnsImages && len(old.exact) < len(b.Statement.Rows) && len(s.Conflicts) > 0 {
+		err = s.expectLateRows(ctx)
 	}
 	if err != nil {
 		return Result{}, err

@@ -24,6 +24,8 @@ type Conflict struct {
 	Inexact error
 	// Partial reports that the index has a condition, which the search ignores.
 	Partial bool
+	// Primary reports that the index is the primary key.
+	Primary bool
 }
 
 func (p Plan) conflicts(t Target) (all []Conflict, err error) {
@@ -44,6 +46,7 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 				return nil, err
 			}
 			if c.Row, c.Partial = i, key.Where != ""; len(c.Values) > 0 {
+				c.Primary = slices.EqualFunc(key.Columns, t.Table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
 				all = append(all, c)
 			}
 		}
@@ -143,6 +146,16 @@ func (s Conflict) Where(d dialect.Values, table *schema.Table, args []any) (stri
 		conditions[i] += name + equals + value
 	}
 	return strings.Join(conditions, " AND "), args
+}
+
+// Resembles reports whether a row has the known values, as far as their texts show.
+func (s Conflict) Resembles(row image.Row) bool {
+	for i, u := range s.Columns {
+		if f, _ := row.Field(u.Name); dialect.Text(f.Value) != dialect.Text(dialect.Plain(s.Values[i])) {
+			return false
+		}
+	}
+	return true
 }
 
 // prefixPattern is the pattern of LIKE for values that begin as this one. It is false for what is

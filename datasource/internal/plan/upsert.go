@@ -2,6 +2,7 @@ package plan
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -53,6 +54,23 @@ func (p Plan) searchedRows() map[int]bool {
 	}
 	return rows
 }
+
+// Guardable reports whether an upsert lists its rows, has exact searches for them, and stops at an error in an assignment.
+func (p Plan) Guardable() bool {
+	st, seen := p.Statement, map[string]int{}
+	for _, c := range p.Conflicts {
+		search := fmt.Sprintf("%v %#v", c.Columns, c.Values)
+		if row, ok := seen[search]; ok && row != c.Row {
+			return false // its own rows conflict, and a failed attempt would use up generated keys
+		}
+		seen[search] = c.Row
+	}
+	return st.Selected == nil && p.Targets[0].View == nil && (st.Conflict == sqlparse.Skip || !st.Ignores) &&
+		!slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Inexact != nil })
+}
+
+// NewKeys returns the keys of an upsert's rows if it inserts all of them, as for InsertByKeys.
+func (p Plan) NewKeys() (keys [][]any, generated int, err error) { return p.insertedKeys(p.Targets[0]) }
 
 // MayMissConflicts reports whether new rows can conflict by a value that the database computes, such as CURRENT_DATE.
 func (p Plan) MayMissConflicts() bool {

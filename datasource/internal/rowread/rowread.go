@@ -52,9 +52,37 @@ func (r Reader) Decode(table *schema.Table, columns []schema.Column, rows [][]an
 
 // ByKeys reads and locks the rows with the given keys.
 func (r Reader) ByKeys(ctx context.Context, table *schema.Table, keys [][]any) (image.Image, error) {
+	if r.Dialect.Capabilities().UnionLookups && len(keys) > 1 && len(keys) <= maxLookups {
+		return r.lookUp(ctx, table, keys)
+	}
 	return r.inChunks(ctx, table, image.Columns(table), keys, func(chunk [][]any) (string, []any) {
 		return r.Dialect.WhereKeys("", table, chunk)
 	})
+}
+
+// maxLookups bounds the parts of a UNION.
+const maxLookups = 100
+
+// lookUp has a SELECT for each key. For a list of keys the optimizer may scan a small table, another index or a prefix
+// of the key, and so lock gaps and wait for the rows of others.
+func (r Reader) lookUp(ctx context.Context, table *schema.Table, keys [][]any) (image.Image, error) {
+	d, columns := r.Dialect, image.Columns(table)
+	head := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE "
+	parts := make([]string, len(keys))
+	var args []any
+	for i := range keys {
+		where, more := d.WhereKeys("", table, keys[i:i+1])
+		parts[i], args = head+where+d.NoLimit()+d.ForUpdate(dialect.LockRow, ""), append(args, more...)
+	}
+	values, err := r.Session.Query(ctx, d.UnionAll(parts), args...)
+	if err != nil {
+		return image.Image{}, err
+	}
+	rows, err := r.Decode(table, columns, values, 0)
+	if err == nil {
+		_, rows, err = image.Split(table, rows, image.Image{}) // keys may repeat
+	}
+	return rows, err
 }
 
 // Current reads and locks those rows of an image that exist now.

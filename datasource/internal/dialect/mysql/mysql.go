@@ -73,6 +73,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
+	// MySQL 9.6.0 runs cascades above InnoDB, and can crash in one after such a read of the referring table.
+	d.caps.UnionLookups = native != "0"
 	d.caps.CountsCascades = native == "0"
 	return resourceID, nil
 }

@@ -1,0 +1,91 @@
+package at_test
+
+import (
+	"database/sql"
+	"database/sql/driver"
+	"strings"
+	"testing"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/stretchr/testify/require"
+)
+
+// Rows that appear between the image and the statement are changed as by plain SQL, and a rollback gives them back.
+func TestRowsThatAppearAfterTheImage(t *testing.T) {
+	const appeared, updates = "8|80|new\n9|90|new\n", " ON DUPLICATE KEY UPDATE n = VALUES(n)"
+	cases := map[string]string{
+		"INSERT INTO stock VALUES (9, 1, 'x')" + updates:                               "8|80|new\n9|1|new\n",
+		"INSERT INTO stock VALUES (9, 90, 'x')" + updates + "; -- stays":               appeared,
+		"INSERT INTO stock VALUES (8, 80, 'x'), (9, 1, 'x')" + updates:                 "8|80|new\n9|1|new\n", // it counts as two new rows
+		"INSERT INTO stock VALUES (1, 1, 'x'), (7, 1, 'x'), (9, 1, 'x')" + updates:     "7|1|x\n8|80|new\n9|1|new\n",
+		"INSERT INTO stock VALUES (7, 1, 'x'), (9, 1, 'x')" + updates + " RETURNING n": "7|1|x\n8|80|new\n9|1|new\n",
+		"REPLACE INTO stock VALUES (9, 1, 'x')":                                        "8|80|new\n9|1|x\n",
+		"REPLACE INTO stock VALUES (9, 90, 'new')":                                     appeared,
+		"REPLACE INTO stock VALUES (9, 1, 'x') RETURNING n":                            "8|80|new\n9|1|x\n",
+		"INSERT IGNORE INTO stock VALUES (9, 1, 'x')":                                  appeared,
+		"INSERT IGNORE INTO stock VALUES (1, 1, 'x'), (7, 1, 'x'), (9, 1, 'x')":        "7|1|x\n" + appeared,
+		"INSERT IGNORE INTO stock VALUES (7, 1, 'x'), (9, 1, 'x') RETURNING n":         "7|1|x\n" + appeared,
+		"UPDATE stock SET n = n - 1 WHERE id = 9 AND n > 0":                            "8|80|new\n9|89|new\n",
+		"DELETE FROM stock WHERE id IN (1, 9)":                                         "8|80|new\n",
+	}
+	for _, countsFound := range []bool{false, true} {
+		onMySQL(t, settings{
+			wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} },
+			dsn:  func(c *mysql.Config) { c.ClientFoundRows = countsFound },
+		}, stock, func(t *testing.T, e *env) {
+			f, before, due := e.inner.(*faulty), e.dump(allStock), make(chan struct{}, 1)
+			f.executing = func(query string) {
+				if strings.Contains(query, " stock ") && len(due) > 0 { // AT quotes the name
+					<-due
+					e.run("INSERT INTO stock VALUES (8, 80, 'new'), (9, 90, 'new')")
+				}
+			}
+			f.preparing = f.executing
+			for statement, want := range cases {
+				for _, level := range []sql.IsolationLevel{sql.LevelReadCommitted, sql.LevelRepeatableRead} {
+					locksGap := level == sql.LevelRepeatableRead && strings.Contains(statement, "WHERE")
+					if locksGap || strings.Contains(statement, "RETURNING") && e.server() != "MariaDB" {
+						continue
+					}
+					ctx, x := e.global()
+					tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: level})
+					require.NoError(t, err)
+					if countsFound { // these also cannot restart
+						_, err = tx.Exec("UPDATE stock SET n = 0 WHERE id = 2")
+						require.NoError(t, err)
+					}
+					due <- struct{}{}
+					_, err = tx.Exec(strings.Replace(statement, " stock ", " stock /* "+x+" */ ", 1)) // so that it is prepared again
+					require.NoError(t, err, "%s under %v", statement, level)
+					require.NoError(t, tx.Commit())
+					require.Equal(t, want, e.dump("SELECT * FROM stock WHERE id > 3 ORDER BY id"), statement)
+					e.tc.rollback(x)
+					require.Equal(t, before+appeared, e.dump(allStock), "%s under %v", statement, level)
+					e.run("DELETE FROM stock WHERE id > 3")
+				}
+			}
+		})
+	}
+}
+
+// The function stands for a restock between the image and the debit.
+func TestPostgresADebitThatBeginsToMatch(t *testing.T) {
+	e := onPostgres(t, settings{}, append(stock, "CREATE SEQUENCE calls",
+		"CREATE FUNCTION restocked(id INT) RETURNS BOOL LANGUAGE plpgsql AS $$ BEGIN RETURN id = 3 AND nextval('calls') > 1; END $$")...)
+	const debit = "UPDATE stock SET n = n - 1 WHERE id = 3 AND restocked(id)"
+	before := e.dump(allStock)
+	for _, statements := range [][]string{{debit}, {"UPDATE stock SET n = 0 WHERE id = 1", debit}} {
+		e.run("ALTER SEQUENCE calls RESTART")
+		ctx, x := e.global()
+		tx, err := e.db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		for _, statement := range statements {
+			_, err = tx.Exec(statement)
+			require.NoError(t, err)
+		}
+		require.NoError(t, tx.Commit())
+		require.Equal(t, "29\n", e.dump("SELECT n FROM stock WHERE id = 3"))
+		e.tc.rollback(x)
+		require.Equal(t, before, e.dump(allStock))
+	}
+}

@@ -1,0 +1,36 @@
+package mysql
+
+import (
+	"fmt"
+	"regexp"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// survivesIf matches the types whose values pass through IF() unchanged.
+var survivesIf = regexp.MustCompile(`^((tiny|small|medium|big)?int|decimal|(var)?(char|binary)|uuid|date)\b`)
+
+// guardColumn returns a key column that can be assigned to itself, or "".
+func guardColumn(table *schema.Table) string {
+	for _, name := range table.PrimaryKey {
+		if c, _ := table.Column(name); !c.Generated && survivesIf.MatchString(c.DatabaseType) {
+			return name
+		}
+	}
+	return ""
+}
+
+func (*Dialect) CanGuard(table *schema.Table) bool { return guardColumn(table) != "" }
+
+func (*Dialect) ForShare() string { return " LOCK IN SHARE MODE" }
+
+// FailUnless overflows an integer, which is an error in every sql_mode.
+func (d *Dialect) FailUnless(qualifier string, table *schema.Table, keys [][]any) dialect.Statement {
+	column := d.Quote(qualifier) + "." + d.Quote(guardColumn(table))
+	known, args := "LENGTH("+column+") < 0", []any(nil) // the server would evaluate a constant without any conflict
+	if len(keys) > 0 {
+		known, args = d.WhereKeys(qualifier, table, keys)
+	}
+	return dialect.Statement{SQL: fmt.Sprintf("%s = IF(18446744073709551615 + IF(%s, 0, 1) > 0, %[1]s, %[1]s)", column, known), Args: args}
+}
