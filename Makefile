@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -20,6 +20,7 @@ KILLS ?= 4000
 BESIDE ?= 5m
 FAULTS ?=
 HISTORY ?=
+SCHEMAS ?= 200
 CASES ?= 100000
 SEED ?= $(shell date +%s)
 FAILOVER ?=
@@ -106,6 +107,9 @@ history: ## transactions over four databases while everything is killed or pause
 
 differential: ## AT against the bare drivers, with generated schemas, statements and migrations; CASES=5000 SEED=42 shortens and repeats
 	go test -count=1 -v -timeout 24h ./test/differential -per-schema 250 -cases $(CASES) -seed $(SEED)
+
+concurrent: ## concurrent transactions as plain SQL and under AT, at both isolation levels; SCHEMAS=10 SEED=42 shortens and repeats
+	go test -count=1 -v -timeout 24h ./test/differential -run 'Concurrent|Cancelled' -shops $(SCHEMAS) -seed $(SEED)
 
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)

@@ -15,6 +15,10 @@
 // The shares of refusals, errors and stopped rollbacks are printed and bounded. A seed determines a schema and its
 // cases; a failure prints the command that repeats them. For a long run, use make differential CASES=100000 SEED=42.
 //
+// TestConcurrentTransactions runs generated transactions of a shop as plain SQL and under AT, at READ COMMITTED and
+// REPEATABLE READ. None may fail, and the tables must end up equal. Unrelated transactions and their rollbacks take
+// turns in one goroutine, where any wait is endless. Those that share rows race. For a long run, use make concurrent.
+//
 // TestNoRegressions, a part of make promise, gives the same generated cases to an earlier release and to the working
 // tree. Each runs in a process of its own, with concurrent callers, behind PgBouncer, or as a user with few privileges.
 package differential
