@@ -44,7 +44,7 @@ func connect(t *testing.T) *client.Client {
 func TestConcurrentTransactions(t *testing.T) {
 	c := connect(t)
 	for _, d := range databases {
-		if d.is(sqlite) { // it has one writer at a time
+		if d.is(sqlite | mySQL57) { // the one has a single writer, and in the other plain upserts lock gaps
 			continue
 		}
 		t.Run(d.name, func(t *testing.T) {
