@@ -32,7 +32,11 @@ type window struct {
 // Log writes a line unless the limit is reached. Its count includes the hazards that got no line since the last one.
 func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
 	if n := l.admit(now, h); n > 0 {
-		to.WarnContext(ctx, "hazard: a transaction may not be atomic",
+		message := "hazard: a transaction may not be atomic"
+		if h.Kind == ext.HazardRefused {
+			message = "hazard: a transaction rolls back because it would not have been atomic"
+		}
+		to.WarnContext(ctx, message,
 			append([]any{"kind", h.Kind, "xid", h.XID, "cause", h.Cause, "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
 	}
 }

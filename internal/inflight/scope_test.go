@@ -83,3 +83,9 @@ func TestOnlyAWriteThatMayStillCommitFailsTheReply(t *testing.T) {
 		assert.Equal(t, ctxErr == nil, err != nil)
 	}
 }
+
+func TestTheStackOfAPanicStaysOutOfTheReply(t *testing.T) {
+	ctx, s := serve(t, "1.")
+	require.NoError(t, s.Go(ctx, func(context.Context) error { panic("nil map") }))
+	assert.EqualError(t, s.Wait(ctx), "a function of tm.Go failed: panic: nil map")
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime/debug"
 
 	"github.com/qiao-tx/qiao/internal/hazard"
@@ -27,7 +28,8 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 		err := errors.New("it called runtime.Goexit")
 		defer func() {
 			if p := recover(); p != nil { // a server would have survived the same panic in the handler
-				err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+				err = fmt.Errorf("panic: %v", p) // without the stack, since it goes into the reply
+				slog.ErrorContext(ctx, "a function of tm.Go panicked", "xid", s.call.XID, "panic", p, "stack", string(debug.Stack()))
 			}
 			s.endTask(err)
 		}()

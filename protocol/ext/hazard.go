@@ -40,7 +40,7 @@ var remedies = map[HazardKind]string{
 	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
 	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
 	HazardMissingReceipt: "add Qiao's middleware to the called service, and undo what it has written outside of the transaction",
-	HazardLateWrite:      "finish all writes before the function or handler returns, or start them with tm.Go; if the transaction committed without the write, redo it",
+	HazardLateWrite:      "finish all writes before the function or handler returns, or start them with tm.Go; redo a refused write only if its caller counted on it, not if the call was a duplicate or was given up",
 	HazardEarlyReply:     "start the promised work with tm.Go or, if it is no part of the transaction, make the call with the context of tm.Suspend",
 	HazardUnchecked:      "upgrade every node of the coordinator",
 	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",

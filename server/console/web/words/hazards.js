@@ -7,7 +7,7 @@ export const remedies = {
   "lost-branch": "如果事务已提交，请重做该分支的工作；请使用同步复制。",
   "lost-xid": "让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID。",
   "missing-receipt": "为被调用的服务加上 Qiao 的中间件，并撤销它在事务之外写入的内容。",
-  "late-write": "在函数或处理器返回之前完成所有写入，或用 tm.Go 启动它们。如果事务已提交而缺少这次写入，请重做。",
+  "late-write": "在函数或处理器返回之前完成所有写入，或用 tm.Go 启动它们。被拒绝的写入只有在调用方依赖它时才需要重做；重复的或已被放弃的调用不要重做。",
   "early-reply": "用 tm.Go 启动承诺的工作；如果它不属于该事务，请用 tm.Suspend 返回的 context 发起调用。",
   "unchecked-commit": "升级协调器的所有节点。",
   "already-undone": "检查该行，并让全局事务之外的写入方使用 datasource.WithGlobalLocks。",
