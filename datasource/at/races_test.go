@@ -68,6 +68,45 @@ func TestRowsThatAppearAfterTheImage(t *testing.T) {
 	}
 }
 
+// These upserts cannot be guarded, and their counts are the same with the other session's rows as without.
+func TestAnUpsertTakesNoForeignRowForItsOwn(t *testing.T) {
+	onMySQL(t, settings{wrap: func(c driver.Connector) driver.Connector { return &faulty{Connector: c} }}, stock, func(t *testing.T, e *env) {
+		f, before, due := e.inner.(*faulty), e.dump(allStock), make(chan struct{}, 1)
+		f.executing = func(query string) {
+			if strings.Contains(query, " stock ") && len(due) > 0 {
+				<-due
+				e.run("INSERT INTO stock VALUES (8, 80, 'new'), (9, 90, 'new')")
+			}
+		}
+		f.preparing = f.executing
+		run := func(statements ...string) (err error) {
+			ctx, x := e.global()
+			defer e.tc.rollback(x)
+			tx, err := e.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+			require.NoError(t, err)
+			for _, statement := range statements {
+				if _, err := tx.Exec(statement); err != nil {
+					require.NoError(t, tx.Rollback())
+					return err
+				}
+			}
+			return tx.Commit()
+		}
+		for _, statement := range []string{
+			"REPLACE INTO stock VALUES (1, 1, 'x'), (9, 90, 'new')",
+			"INSERT IGNORE INTO stock VALUES (8, 80, 'x'), (9, 1, 'x') ON DUPLICATE KEY UPDATE n = VALUES(n)",
+		} {
+			due <- struct{}{}
+			err := run(statement)
+			require.Equal(t, before+"8|80|new\n9|90|new\n", e.dump(allStock), statement)
+			require.ErrorContains(t, err, "another session has inserted")
+			e.run("DELETE FROM stock WHERE id > 3")
+		}
+		require.NoError(t, run("DELETE FROM stock WHERE id = 2", "REPLACE INTO stock VALUES (1, 1, 'x'), (2, 2, 'x'), (7, 7, 'x')"))
+		require.Equal(t, before, e.dump(allStock))
+	})
+}
+
 // The function stands for a restock between the image and the debit.
 func TestPostgresADebitThatBeginsToMatch(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock, "CREATE SEQUENCE calls",

@@ -61,10 +61,13 @@ func upsert(ctx context.Context, s *step) (Result, error) {
 		return Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(now.found))
 	}
 	tally, err := recordUpsert(ctx, s, old.rows, now.rows, old.certain)
+	if err == nil {
+		err = checkUpsertCount(ctx, s, tally, out.count)
+	}
 	if err != nil {
 		return Result{}, err
 	}
-	return out.Result, checkUpsertCount(ctx, s, tally, out.count)
+	return out.Result, checkRowsAreNew(ctx, s, old.rows, now.rows)
 }
 
 // checkUpsertCount compares the count with the images. A row that another transaction has inserted between the search
