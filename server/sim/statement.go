@@ -190,7 +190,12 @@ func (s *statement) lock(until time.Duration) {
 
 // readOther is a SELECT … FOR UPDATE in a transaction that cannot restart.
 func (s *statement) readOther() {
-	s.reserve(s.other, s.timeLeft(), s.orFail(func() {
+	wait := s.timeLeft()
+	if r := s.d.w.rush; r != nil && r.mixed {
+		// Java may have passed it at the first row, and wait for that again in the database, where no coordinator sees it.
+		wait = min(wait, queueWait)
+	}
+	s.reserve(s.other, wait, s.orFail(func() {
 		s.ask(s.other, ext.CheckRows{Wait: ext.MillisOf(holdWait)}.Head(), s.orFail(s.register))
 	}))
 }
