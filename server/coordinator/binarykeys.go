@@ -38,6 +38,26 @@ func withBinaryKeys(from Caller, lockKey string) (key string, shared int) {
 	return pieces + ";" + all, len(pieces)
 }
 
+// withoutLongestNames drops the longest of the names that withBinaryKeys has added to the original lock key.
+func withoutLongestNames(key, original string) string {
+	own, longest := map[[2]string]bool{}, 0
+	var added [][2]string
+	_ = storage.EachRow(original, func(table, pk string) error { own[[2]string{table, pk}] = true; return nil })
+	_ = storage.EachRow(key, func(table, pk string) error {
+		if row := [2]string{table, pk}; !own[row] {
+			added, longest = append(added, row), max(longest, len(pk))
+		}
+		return nil
+	})
+	var kept strings.Builder
+	for _, row := range added {
+		if len(row[1]) < longest {
+			kept.WriteString(row[0] + ":" + row[1] + ";")
+		}
+	}
+	return kept.String() + original
+}
+
 // arraysInHex respells the columns that are arrays of at least minBytes.
 func arraysInHex(lockKey string, minBytes int) string {
 	var out []byte

@@ -75,13 +75,15 @@ func TestBinaryKeysThatAreTooLongForTheStore(t *testing.T) {
 	withOthers(t, Config{}, func(t *testing.T, b *bench) {
 		x := b.begin(time.Minute)
 		b.store.onApply(func(batch *storage.Batch) error {
-			if len(batch.Add) > 0 && strings.Contains(batch.Add[0].LockKey, "0x") {
+			if len(batch.Add) > 0 && strings.Contains(batch.Add[0].LockKey, "0x010203") {
 				return storage.Unfit("longer than the column")
 			}
 			return nil
 		})
-		b.register(x, protocol.TypeAT, "db", "t:[1, 2]")
-		code, _ := b.wants(java, b.begin(time.Minute), "db", "t:[1, 2]", nil)
+		b.register(x, protocol.TypeAT, "db", "line:[1, 2, 3];stock:[4, 5]")
+		code, _ := b.wants(java, b.begin(time.Minute), "db", "line:[1, 2, 3]", nil)
 		require.Equal(t, protocol.ExceptionLockKeyConflict, code)
+		code, _ = b.wants(ours, b.begin(time.Minute), "db", "stock:0x0405", nil)
+		require.Equal(t, protocol.ExceptionLockKeyConflict, code, "the name that fits is locked")
 	})
 }

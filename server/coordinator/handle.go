@@ -257,7 +257,7 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 	}
 	if r.event.LockKey != r.m.LockKey && errors.Is(err, storage.ErrUnfit) {
 		// The SDK's name of a binary key is too long for the store, so the SDK cannot lock that row either.
-		r.event.LockKey, r.event.Shared = r.m.LockKey, 0
+		r.event.LockKey, r.event.Shared = withoutLongestNames(r.event.LockKey, r.m.LockKey), 0
 		r.try()
 		return
 	}
