@@ -94,6 +94,9 @@ type watchedStore struct {
 	changed chan struct{}
 }
 
+func (s watchedStore) SharesLocks() bool { return storage.SharesLocks(s.Store) }
+func (s watchedStore) GroupsLocks() bool { return storage.GroupsLocks(s.Store) }
+
 func (s watchedStore) Submit(b *storage.Batch, done func(error)) error {
 	return s.Store.Submit(b, func(err error) {
 		done(err)
