@@ -107,6 +107,18 @@ func TestAnUpsertTakesNoForeignRowForItsOwn(t *testing.T) {
 	})
 }
 
+func TestAnUpsertWhoseRowsConflictRunsOnce(t *testing.T) {
+	tags := []string{"CREATE TABLE tag (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE)"}
+	onMySQL(t, settings{}, tags, func(t *testing.T, e *env) {
+		ctx, x := e.global()
+		_, err := e.db.ExecContext(ctx, "INSERT INTO tag (name) VALUES (?), (?) ON DUPLICATE KEY UPDATE name = name", "Go", "go")
+		require.NoError(t, err)
+		require.Equal(t, "1|Go\n", e.dump("SELECT * FROM tag"))
+		e.tc.rollback(x)
+		require.Empty(t, e.dump("SELECT * FROM tag"))
+	})
+}
+
 // The function stands for a restock between the image and the debit.
 func TestPostgresADebitThatBeginsToMatch(t *testing.T) {
 	e := onPostgres(t, settings{}, append(stock, "CREATE SEQUENCE calls",

@@ -36,7 +36,7 @@ func checkRowsAreNew(ctx context.Context, s *step, before, after image.Image) er
 	return err
 }
 
-// committedRows returns the keys of those of the rows that another connection sees. If there is no such connection, it
+// committedRows returns the keys of those of the rows that another connection sees. If none answers in time, it
 // returns none, and the count remains the only check.
 func committedRows(ctx context.Context, s *step, rows image.Image) (found image.Image, err error) {
 	d, table := s.dialect, s.Targets[0].Table
@@ -45,6 +45,8 @@ func committedRows(ctx context.Context, s *step, rows image.Image) (found image.
 		return found, err
 	}
 	_ = s.tx.conn.source.Side.Try(ctx, func(side dialect.Session) error {
+		ctx, cancel := context.WithTimeout(ctx, peekWait)
+		defer cancel()
 		for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
 			where, args := d.WhereKeys("", table, chunk)
 			part, err := rowread.Reader{Dialect: d, Session: side}.Select(ctx, table, rowread.KeyColumns(table), table.Quoted(d.ID())+" WHERE "+where+d.NoLimit(), args)

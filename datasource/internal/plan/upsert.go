@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -59,7 +60,8 @@ func (p Plan) searchedRows() map[int]bool {
 func (p Plan) Guardable() bool {
 	st, seen := p.Statement, map[string]int{}
 	for _, c := range p.Conflicts {
-		search := fmt.Sprintf("%v %#v", c.Columns, c.Values)
+		// The usual collations ignore letter case and trailing spaces.
+		search := strings.ToLower(strings.ReplaceAll(fmt.Sprintf("%v %#v", c.Columns, c.Values), " ", ""))
 		if row, ok := seen[search]; ok && row != c.Row {
 			return false // its own rows conflict, and a failed attempt would use up generated keys
 		}
