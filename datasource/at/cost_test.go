@@ -33,7 +33,8 @@ func (w *wire) dial(ctx context.Context, network, address string) (net.Conn, err
 }
 
 // least counts the round trips of work once it has read schemas and prepared statements. It tries until that takes no
-// more than expected, since DDL of other tests on the server makes AT look at a schema again.
+// more than expected, since DDL of other tests on the server makes AT look at a schema again, and the check for
+// a fail-over runs in the background.
 func (w *wire) least(expected int64, prepare, work func()) (trips int64) {
 	for end, n := time.Now().Add(patience), 0; n < 3 || trips > expected && n < 2000 && time.Now().Before(end); n++ {
 		prepare()
@@ -169,10 +170,9 @@ func TestRoundTrips(t *testing.T) {
 					}
 					require.NoError(t, work.do(t.Context(), e.plain))
 					require.NoError(t, e.protected(work))
-					start := w.turns.Load()
-					require.NoError(t, work.do(t.Context(), e.plain))
-					require.Equal(t, bare, w.turns.Load()-start, "%s on the driver", work.name)
-					trips := w.least(protected, func() {}, func() { require.NoError(t, e.protected(work)) })
+					trips := w.least(bare, func() {}, func() { require.NoError(t, work.do(t.Context(), e.plain)) })
+					require.Equal(t, bare, trips, "%s on the driver", work.name)
+					trips = w.least(protected, func() {}, func() { require.NoError(t, e.protected(work)) })
 					assert.LessOrEqual(t, trips, protected, "%s under AT", work.name)
 				}
 			})
