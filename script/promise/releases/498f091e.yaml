@@ -4,6 +4,10 @@ differences:
     tests: [TestTheHeaderIsWrittenAsSeataDoes]
     output: Qiao-Call
     corrects: a call had only headers that proxies drop unnoticed; Seata's two are unchanged
+  - package: datasource/at
+    tests: [TestAnUpsertWhoseCountProvesNothingIsRefused, TestRowsThatMoveAreNoticed/*/insert_ignore, TestRowsThatMoveAreNoticed/*/replace, TestRowsThatMoveAreNoticed/*/upsert*]
+    output: 'but got nil'
+    corrects: under READ COMMITTED, upserts that plain SQL accepts were refused, or failed on a row that had just been inserted
   - package: client/naming/file
     tests: [TestMistakes]
     output: 'grouplist=\$\{TC:h:1\}'

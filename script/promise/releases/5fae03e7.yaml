@@ -4,6 +4,14 @@ differences:
     tests: [TestTheHeaderIsWrittenAsSeataDoes]
     output: Qiao-Call
     corrects: a call had only headers that proxies drop unnoticed; Seata's two are unchanged
+  - package: datasource/at
+    tests: [TestAnUpsertWhoseCountProvesNothingIsRefused, TestRowsThatMoveAreNoticed/*/insert_ignore, TestRowsThatMoveAreNoticed/*/replace, TestRowsThatMoveAreNoticed/*/upsert*]
+    output: 'but got nil'
+    corrects: under READ COMMITTED, upserts that plain SQL accepts were refused, or failed on a row that had just been inserted
+  - package: datasource/at
+    tests: [TestRoundTrips]
+    output: 'replace under AT'
+    corrects: upserts of unrelated rows deadlocked on gap locks; to avoid these takes another read
 
 shared:
   internal/claim: internal/claim
