@@ -72,12 +72,7 @@ func TestUnmodifiedJavaClientFindsUsInEtcd(t *testing.T) {
 	require.Eventually(t, forgotten(func() bool {
 		return strings.HasPrefix(java.Do(javapeer.Command{"op": "begin", "name": "test", "timeout": ample}).XID, staying.Address())
 	}), patience, 10*time.Millisecond)
-	t.Run("AT restores rows", func(t *testing.T) {
-		if !*long { // the registry makes no difference to a database
-			testenv.LeftTo(t, "make compat")
-		}
-		testAT(t, java, testenv.MySQLServers()[0])
-	})
+	t.Run("AT restores rows", func(t *testing.T) { testAT(t, java, testenv.MySQLServers()[0]) })
 }
 
 var neighbours = flag.Bool("neighbours", false, "also test with registries whose servers take long to get (make neighbours)")
