@@ -36,7 +36,7 @@ func ServeUnwrapped(ctx context.Context, w http.ResponseWriter, in *carry.Incomi
 	}
 }
 
-// abort breaks a reply whose status can no longer be changed.
+// abort breaks a reply whose status may already have been sent.
 func abort(w http.ResponseWriter) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // in case the panic is recovered
 	panic(http.ErrAbortHandler)
