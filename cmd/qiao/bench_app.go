@@ -19,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/child"
+	"github.com/qiao-tx/qiao/internal/netdelay"
 )
 
 type benchAppFlags struct {
@@ -26,6 +27,7 @@ type benchAppFlags struct {
 	client              client.Config
 	workloads, modes    []string
 	callers, pool       int
+	delay               time.Duration
 	dir, profile, token string
 	tls                 certs.Files
 	json                bool
@@ -44,6 +46,10 @@ whether the books balance. If they do not under a coordinator, it exits with 1.
 By default it uses temporary SQLite files and starts its own coordinator. With
 --dsn it creates databases (on PostgreSQL, schemas) named qiao_bench_*, works
 only in those, and drops them. Progress goes to standard error.
+
+With --delay, proxies on the loopback slow down each round trip to the databases
+and the coordinator. The table then has the round trips that an order waits for
+when it runs alone, those during which it holds its row, and those of the first.
 
 Workloads:`)
 	for _, w := range appbench.Workloads() {
@@ -65,6 +71,7 @@ func newBenchAppCommand() *cobra.Command {
 		Example: `  qiao bench app
   qiao bench app --workload all --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
   qiao bench app --workload flash-sale,tpcc --mode xa,at --dsn 'postgres://bench:secret@127.0.0.1:5432/test'
+  qiao bench app --delay 1ms --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
   qiao bench app --target 10.0.0.1:8091,10.0.0.2:8091,10.0.0.3:8091 --json
   qiao bench app --workload uncontended --mode at --duration 20s --cpu-profile at.pprof`,
 		Args: noArguments,
@@ -83,6 +90,7 @@ func newBenchAppCommand() *cobra.Command {
 	flags.DurationVar(&o.Duration, "duration", 3*time.Second, "how long each workload is timed in each mode")
 	flags.DurationVar(&o.Warmup, "warmup", time.Second, "how long it runs before that")
 	flags.DurationVar(&o.Timeout, "timeout", 10*time.Second, "how long an order may take")
+	flags.DurationVar(&f.delay, "delay", 0, "add this network delay to each round trip, and count the round trips")
 	flags.IntVar(&f.callers, "concurrency", 0, "callers, each with one order at a time (default: the workload's, mostly 32)")
 	flags.IntVar(&f.pool, "max-open-conns", 0, "connections to each database, 0 for no limit (default: the workload's)")
 	flags.StringSliceVar(&f.client.Addresses, "target", nil, "a running coordinator's `host:port`, or those of a cluster's nodes (default: start one)")
@@ -102,6 +110,8 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		return errors.New("--duration, --timeout and --concurrency must be more than 0")
 	case o.Warmup < 0, f.pool < 0:
 		return errors.New("--warmup and --max-open-conns must not be negative")
+	case f.delay < 0, f.delay > time.Second:
+		return errors.New("--delay must be between 0 and 1s")
 	}
 	if o.Workloads, err = appbench.Select(appbench.Workloads(), f.workloads); err != nil {
 		return fmt.Errorf("--workload %w", err)
@@ -149,6 +159,9 @@ func (f *benchAppFlags) configureClient(cmd *cobra.Command) error {
 	if len(f.client.Addresses) == 0 && (secure || f.token != "") {
 		return errors.New("TLS and --token-file go with --target only")
 	}
+	if secure && f.delay > 0 {
+		return errors.New("--delay does not go with TLS: the certificate would not match the address of the proxy")
+	}
 	if f.token != "" {
 		f.client.Token = client.TokenFile(f.token)
 		if _, err := f.client.Token(); err != nil {
@@ -179,6 +192,15 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		}
 		defer func() { err = errors.Join(err, coordinator.Stop()) }()
 		f.client.Addresses = []string{coordinator.Address}
+	}
+	if f.delay > 0 {
+		f.options.Network = netdelay.New(f.delay)
+		defer f.options.Network.Close()
+		for i, address := range f.client.Addresses {
+			if f.client.Addresses[i], err = f.options.Network.Proxy("tcp", address); err != nil {
+				return fmt.Errorf("--delay: %w", err)
+			}
+		}
 	}
 	if f.profile != "" {
 		file, err := os.Create(f.profile)

@@ -270,6 +270,7 @@ func Packages() []Package {
 		{"script/tidy", false, "checks the source tree: imports, purity, sizes, documents", nil},
 		{"internal/certs", false, "reads certificates from files, again when these change; makes a test authority", []string{"internal/bounded"}},
 		{"internal/child", false, "runs a program as a process: start, wait, kill, stop", nil},
+		{"internal/netdelay", false, "proxies that delay round trips and count them", nil},
 		{"script/bench-history", false, "measures what recording a finished transaction costs, and how long a search by key takes",
 			[]string{"server/history", "storage/archive/sqlite", "storage/sqldb", "storage/redis"}},
 		{"script/bench-stages", false, "measures the serial stages of a cluster's leader", []string{"server/daemon", "cmd/qiao/load"}},
@@ -334,7 +335,7 @@ func Packages() []Package {
 		{"cmd/qiao/load", false, "generates the load of qiao bench, and measures",
 			[]string{"protocol/ext", "protocol/rpc", "internal/scrape", "internal/certs"}},
 		{"cmd/qiao/appbench", false, "runs the orders of qiao bench app through the SDK, and checks the books",
-			[]string{"client", "datasource", "rm/tcc/fence", "internal/sqlerr"}},
+			[]string{"client", "datasource", "rm/tcc/fence", "internal/sqlerr", "internal/netdelay"}},
 		{"cmd/qiao/internal/backends", false, "opens the store, the registry and the configuration centre that the settings name",
 			[]string{
 				"server/daemon", "storage/move", "storage/redis", "storage/sqldb", "client/centre/apollo", "client/naming/consul",

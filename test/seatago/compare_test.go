@@ -23,6 +23,7 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/child"
+	"github.com/qiao-tx/qiao/internal/netdelay"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
@@ -32,6 +33,7 @@ var (
 	modeNames     = flag.String("mode", "all", "none, qiao, java-seata, seata-go; ratios refer to the first")
 	duration      = flag.Duration("duration", 5*time.Second, "how long each workload is timed in each mode")
 	warmup        = flag.Duration("warmup", 2*time.Second, "how long it runs before that")
+	delay         = flag.Duration("delay", 0, "the network delay of each round trip to a database or coordinator")
 	jvmWarmup     = flag.Duration("jvm-warmup", 2*time.Minute, "how long Java runs orders before the first measurement")
 )
 
@@ -47,6 +49,15 @@ func BenchmarkOrders(b *testing.B) {
 			"logging.level.io.seata.core.rpc.netty": "INFO", "logging.level.org.apache.seata.core.rpc.netty": "INFO",
 		},
 	}).Address()
+	var network *netdelay.Network
+	if *delay > 0 {
+		network = netdelay.New(*delay)
+		defer network.Close()
+		for _, address := range []*string{&ours, &theirs} {
+			*address, err = network.Proxy("tcp", *address)
+			require.NoError(b, err)
+		}
+	}
 	file := filepath.Join(b.TempDir(), "seatago.yml")
 	require.NoError(b, os.WriteFile(file, fmt.Appendf(nil, settings, theirs), 0o600))
 	java := javaMode(b, theirs)
@@ -70,6 +81,7 @@ func BenchmarkOrders(b *testing.B) {
 			}
 			warmUp(b, o, java, warmFor)
 			warmFor = *jvmWarmup / 4 // from now on only the driver and the dialect are new
+			o.Network = network
 			report, err := appbench.Run(b.Context(), o)
 			for i := range report.Results {
 				report.Results[i].CPU = nil // it is the callers', not the service's

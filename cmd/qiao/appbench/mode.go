@@ -24,6 +24,9 @@ type Mode struct {
 	Only []string
 	// Open starts a service for one measurement. An error that matches errors.ErrUnsupported skips it.
 	Open func(ctx context.Context, s Setup) (Service, error)
+
+	// holdsRows means that others wait for a changed row until the global transaction ends.
+	holdsRows bool
 }
 
 func (m Mode) String() string { return m.Name }
@@ -43,12 +46,12 @@ func Modes(cfg *client.Config) []Mode {
 	return []Mode{
 		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
 		{Name: "floor", About: "AT's images and undo records written by hand, no coordinator", Baseline: true, Open: openFloor},
-		{Name: "at", About: "AT with default settings", Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
+		{Name: "at", About: "AT with default settings", holdsRows: true, Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
 		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "shop"},
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] })},
-		{Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns", Only: []string{"small-pool", "small-pool-tx"},
+		{Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns", Only: []string{"small-pool", "small-pool-tx"}, holdsRows: true,
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.MaxConns, w.MaxOpenConns = w.MaxOpenConns, 0 })},
-		{Name: "xa", About: "XA with default settings; not on SQLite",
+		{Name: "xa", About: "XA with default settings; not on SQLite", holdsRows: true,
 			Open: withDataSource(cfg, func(c *datasource.Config, _ *Workload) { c.Mode = datasource.XA })},
 		{Name: "tcc", About: "fenced TCC: try makes the change, cancel reverses it", Open: withClient(cfg, openTCC)},
 	}

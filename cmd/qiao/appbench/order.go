@@ -94,6 +94,7 @@ func (o Order) each(ctx context.Context, run func(i int, s Step) error) error {
 		if err := run(i, s); err != nil {
 			return err
 		}
+		rowHoldOf(ctx).afterLocalCommit()
 		_ = sleep.For(ctx, s.Pause)
 	}
 	if o.Declined {

@@ -63,6 +63,7 @@ type session interface {
 
 func (p Pools) execute(ctx context.Context, on session, statements []Statement) (err error) {
 	for _, s := range statements {
+		rowHoldOf(ctx).beforeStatement(s)
 		if s.isQuery() {
 			_, err = scanRow(on.QueryContext(ctx, p.rebind(s.SQL), s.Args...))
 		} else {

@@ -26,6 +26,8 @@ type Result struct {
 	P99   *float64 `json:"p99_ms"`
 	// CPU is the time that this process used for an order.
 	CPU *float64 `json:"cpu_ms_per_order"`
+	// Trips are counted only with Options.Network.
+	Trips Trips `json:"round_trips,omitzero"`
 
 	Committed int       `json:"committed"`
 	Declined  int       `json:"declined"`
@@ -61,7 +63,7 @@ func (r Report) Err() error {
 // Markdown returns a table that is also aligned for a terminal, and a list of what went wrong.
 func (r Report) Markdown() string {
 	rows := [][]string{{"workload", "mode", "orders/s", "ratio", "p50 ms", "p99 ms", "CPU ms",
-		"committed", "declined", "failed", "books"}}
+		"trips", "holding row", "first order", "committed", "declined", "failed", "books"}}
 	var notes strings.Builder
 	for _, x := range r.Results {
 		note := func(text string) { fmt.Fprintf(&notes, "- %s, %s: %s\n", x.Workload, x.Mode, text) }
@@ -77,7 +79,8 @@ func (r Report) Markdown() string {
 			note(fmt.Sprintf("%d undo records were left", x.UndoLeft))
 		}
 		rows = append(rows, []string{x.Workload, x.Mode, figure(&x.Rate, 0), figure(x.Ratio, 2), figure(x.P50, 1),
-			figure(x.P99, 1), figure(x.CPU, 2), strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books})
+			figure(x.P99, 1), figure(x.CPU, 2), count(x.Trips.Order), count(x.Trips.Holding), count(x.Trips.First),
+			strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books})
 	}
 	for _, text := range r.Skipped {
 		fmt.Fprintf(&notes, "- skipped %s\n", text)
@@ -90,6 +93,13 @@ func figure(value *float64, decimals int) string {
 		return ""
 	}
 	return strconv.FormatFloat(*value, 'f', decimals, 64)
+}
+
+func count(n int) string {
+	if n == 0 {
+		return ""
+	}
+	return strconv.Itoa(n)
 }
 
 // markdownTable aligns two columns to the left and the others to the right, and omits those without values.

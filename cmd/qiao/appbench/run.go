@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/netdelay"
 )
 
 // Options say what to measure.
@@ -20,6 +22,9 @@ type Options struct {
 	Server    Server
 	Workloads []Workload
 	Modes     []Mode
+	// Network, if set, lies between the service and its databases, and counts round trips. The modes must reach their
+	// coordinator through it too.
+	Network *netdelay.Network
 	// Each measurement runs for Warmup, and is then timed for Duration.
 	Warmup, Duration time.Duration
 	// MinOrders is how many orders run even if the time is over.
@@ -31,8 +36,10 @@ type Options struct {
 }
 
 // Run measures each workload in each mode, on new databases every time. With an error it returns the results so far.
-func Run(ctx context.Context, o Options) (Report, error) {
-	var report Report
+func Run(ctx context.Context, o Options) (report Report, err error) {
+	if o.Server.DSN, err = o.Server.behind(o.Network); err != nil {
+		return report, err
+	}
 	for _, w := range o.Workloads {
 		var reference float64
 		for _, m := range o.Modes {
@@ -99,8 +106,8 @@ func (o Options) measure(ctx context.Context, m Mode, s Setup, b books, r *Resul
 		return err
 	}
 	cpu := cpuTime()
-	committed := o.drive(ctx, s.Workload, service, r)
-	if used := cpuTime() - cpu; used > 0 && r.Committed > 0 {
+	committed := o.drive(ctx, m, s.Workload, service, r)
+	if used := cpuTime() - cpu; used > 0 && r.Committed > 0 && o.Network == nil { // it would include the proxies
 		r.CPU = new(milliseconds(used) / float64(r.Committed+r.Declined+r.Failed))
 	}
 	// An interrupted run waits for phase two as well, so that it leaves nothing open at the coordinator.
@@ -110,21 +117,28 @@ func (o Options) measure(ctx context.Context, m Mode, s Setup, b books, r *Resul
 }
 
 // drive runs the callers, fills in r, and returns what the committed orders add to each account.
-func (o Options) drive(ctx context.Context, w Workload, service Service, r *Result) []int64 {
-	from := time.Now().Add(o.Warmup)
-	t := &tally{result: r, from: from, until: from.Add(o.Duration), amounts: make([]int64, len(w.accounts))}
+func (o Options) drive(ctx context.Context, m Mode, w Workload, service Service, r *Result) []int64 {
+	t := &tally{result: r, amounts: make([]int64, len(w.accounts))}
 	var last atomic.Int64
+	placeNext := func(ctx context.Context) error {
+		order := w.order(last.Add(1))
+		order.Declined = order.Declined && !r.baseline
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Timeout)
+		defer cancel()
+		began := time.Now()
+		err := service.Place(ctx, order)
+		t.record(order, began, err)
+		return err
+	}
+	if o.Network != nil {
+		r.Trips = o.countTrips(ctx, m, placeNext)
+	}
+	t.start(o.Warmup, o.Duration)
 	var callers sync.WaitGroup
 	for range w.Callers {
 		callers.Go(func() {
 			for ctx.Err() == nil && (time.Now().Before(t.until) || last.Load() < o.MinOrders) {
-				order := w.order(last.Add(1))
-				order.Declined = order.Declined && !r.baseline
-				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Timeout)
-				began := time.Now()
-				err := service.Place(ctx, order)
-				t.record(order, began, err)
-				cancel()
+				_ = placeNext(ctx) // the tally has it
 			}
 		})
 	}

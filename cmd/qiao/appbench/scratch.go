@@ -12,8 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
-
 	"github.com/qiao-tx/qiao/datasource"
 )
 
@@ -51,28 +49,6 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 		}
 		return nil
 	}, nil
-}
-
-func (s Server) dsnOf(name string) (string, error) {
-	if s.Driver == "mysql" {
-		cfg, err := mysql.ParseDSN(s.DSN)
-		if err != nil {
-			return "", err
-		}
-		cfg.DBName = name
-		return cfg.FormatDSN(), nil
-	}
-	if !strings.Contains(s.DSN, "://") {
-		return s.DSN + " search_path=" + name, nil
-	}
-	u, err := url.Parse(s.DSN)
-	if err != nil { // it would quote the password
-		return "", errors.New("invalid DSN: want postgres://user:password@host:port/name")
-	}
-	query := u.Query()
-	query.Set("search_path", name)
-	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
-	return u.String(), nil
 }
 
 // exec ignores the cancellation of ctx, so that an interrupted run leaves no database behind.

@@ -24,6 +24,11 @@ type tally struct {
 	latencies []time.Duration
 }
 
+func (t *tally) start(warmup, duration time.Duration) {
+	t.from = time.Now().Add(warmup)
+	t.until, t.latencies = t.from.Add(duration), nil
+}
+
 func (t *tally) record(o Order, began time.Time, err error) {
 	now := time.Now()
 	t.mu.Lock()

@@ -1,0 +1,75 @@
+package appbench
+
+import (
+	"errors"
+	"net"
+	"net/url"
+	"strings"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/qiao-tx/qiao/internal/netdelay"
+)
+
+// errInvalidURL replaces the parser's error, which would quote the password.
+var errInvalidURL = errors.New("invalid DSN: want postgres://user:password@host:port/name")
+
+func (s Server) dsnOf(name string) (string, error) {
+	if s.Driver == "mysql" {
+		cfg, err := mysql.ParseDSN(s.DSN)
+		if err != nil {
+			return "", err
+		}
+		cfg.DBName = name
+		return cfg.FormatDSN(), nil
+	}
+	if !strings.Contains(s.DSN, "://") {
+		return s.DSN + " search_path=" + name, nil
+	}
+	return editURL(s.DSN, func(_ *url.URL, query url.Values) { query.Set("search_path", name) })
+}
+
+// behind returns a DSN that reaches the same server through a network.
+func (s Server) behind(n *netdelay.Network) (string, error) {
+	switch {
+	case n == nil, s.Driver == "sqlite":
+		return s.DSN, nil
+	case s.Driver == "mysql":
+		cfg, err := mysql.ParseDSN(s.DSN)
+		if err != nil {
+			return "", err
+		}
+		cfg.Addr, err = n.Proxy(cfg.Net, cfg.Addr)
+		cfg.Net = "tcp"
+		return cfg.FormatDSN(), err
+	}
+	cfg, err := pgconn.ParseConfig(s.DSN)
+	if err != nil {
+		return "", errInvalidURL
+	}
+	address, err := n.Proxy(pgconn.NetworkAddress(cfg.Host, cfg.Port))
+	if err != nil {
+		return "", err
+	}
+	if !strings.Contains(s.DSN, "://") {
+		host, port, err := net.SplitHostPort(address)
+		return s.DSN + " host=" + host + " port=" + port, err
+	}
+	return editURL(s.DSN, func(u *url.URL, query url.Values) {
+		u.Host = address
+		query.Del("host")
+		query.Del("port")
+	})
+}
+
+func editURL(dsn string, edit func(*url.URL, url.Values)) (string, error) {
+	u, err := url.Parse(dsn)
+	if err != nil {
+		return "", errInvalidURL
+	}
+	query := u.Query()
+	edit(u, query)
+	u.RawQuery = strings.ReplaceAll(query.Encode(), "+", "%20")
+	return u.String(), nil
+}
