@@ -69,7 +69,8 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	c.phaseTwo = newDispatcher(c.resources, &c.traces, cfg)
 	c.phaseTwo.withdraw = func(conn *rpc.Conn, resource string) {
-		if c.pool.isQiao(conn) { // most of Java's do not know the message
+		// Most Java coordinators do not know the message, and earlier releases of Qiao cannot read it in protobuf.
+		if c.pool.isQiao(conn) && cfg.codec != rpc.CodecProtobuf {
 			_ = conn.Send(&protocol.UnregisterRM{Identity: c.identity(), ResourceIDs: resource}) // else the next order has it told again
 		}
 	}

@@ -51,7 +51,7 @@ func TestEveryMessageSurvivesAny(t *testing.T) {
 		assert.Equal(t, want, got)
 		assert.Equal(t, codec.IO, names)
 	}
-	_, err := pb.AppendAny(nil, &protocol.UnregisterRM{}, codec.Apache)
+	_, err := pb.AppendAny(nil, &protocol.Heartbeat{}, codec.Apache)
 	require.ErrorIs(t, err, codec.ErrUnknownType)
 }
 

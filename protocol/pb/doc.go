@@ -10,7 +10,7 @@
 // Seata library in the same service. And decoding would first build protoc's
 // structs and then ours.
 //
-// What the format cannot say. It knows no heartbeat body and no UnregisterRM.
+// What the format cannot say. It knows no heartbeat body.
 // Its numbers of exceptions and of global statuses are older than Seata 2.5.0:
 // what they lack is sent as the nearest that Java reads (values.go), for Java
 // drops an answer that has an unknown number. A Java client cannot register an

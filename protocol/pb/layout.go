@@ -80,6 +80,11 @@ func (c *coder) envelope(m protocol.Message) {
 	case *protocol.RegisterRM:
 		c.identity(code, &m.Identity)
 		c.str(2, &m.ResourceIDs)
+	case *protocol.UnregisterRM:
+		c.identity(code, &m.Identity)
+		c.str(2, &m.ResourceIDs)
+	case *protocol.UnregisterRMResult:
+		c.identified(code, &m.Result, &m.Identified, &m.Version)
 	case *protocol.RegisterTMResult:
 		c.identified(code, &m.Result, &m.Identified, &m.Version)
 	case *protocol.RegisterRMResult:

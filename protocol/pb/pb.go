@@ -154,6 +154,8 @@ var kinds = [...]kind{
 	{protocol.TypeRegisterTMResult, "RegisterTMResponseProto"},
 	{protocol.TypeRegisterRM, "RegisterRMRequestProto"},
 	{protocol.TypeRegisterRMResult, "RegisterRMResponseProto"},
+	{protocol.TypeUnregisterRM, "UnregisterRMRequestProto"},
+	{protocol.TypeUnregisterRMResult, "UnregisterRMResponseProto"},
 	{protocol.TypeMergedResult, "MergedResultMessageProto"},
 	{protocol.TypeBatchResult, "BatchResultMessageProto"},
 }

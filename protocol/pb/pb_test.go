@@ -65,9 +65,6 @@ func extraData(m protocol.Message) *string {
 func filled() []protocol.Message {
 	var all []protocol.Message
 	for _, m := range codectest.EveryMessage() {
-		if m.TypeCode() == protocol.TypeUnregisterRM {
-			continue
-		}
 		codectest.Fill(m)
 		all = append(all, m)
 	}
@@ -238,11 +235,10 @@ func TestWhatAppendRefuses(t *testing.T) {
 	two := []protocol.Message{&protocol.GlobalBegin{}, &protocol.GlobalBegin{}}
 	whole.Refuses(t, []codectest.Refused{
 		{"a heartbeat", &protocol.Heartbeat{}, codec.ErrUnknownType},
-		{"a withdrawal of resources", &protocol.UnregisterRM{}, codec.ErrUnknownType},
 		{"a lock key that is not UTF-8", &protocol.BranchRegister{LockKey: "t:\xff"}, codec.ErrInvalid},
 		{"no status", &protocol.GlobalReport{Status: protocol.StatusNone}, codec.ErrInvalid},
 		{"merged in merged", &protocol.Merged{Messages: []protocol.Message{&protocol.Merged{}}}, codec.ErrNested},
-		{"a withdrawal within", &protocol.Merged{Messages: []protocol.Message{&protocol.UnregisterRM{}}}, codec.ErrUnknownType},
+		{"a heartbeat within", &protocol.Merged{Messages: []protocol.Message{&protocol.Heartbeat{}}}, codec.ErrUnknownType},
 		{"ids of another number", &protocol.Merged{Messages: two, IDs: []int32{1}}, codec.ErrInvalid},
 		{"a batch without ids", &protocol.BatchResult{Messages: two}, codec.ErrInvalid},
 		{"a nil message", &protocol.MergedResult{Messages: make([]protocol.Message, 1)}, codec.ErrInvalid},

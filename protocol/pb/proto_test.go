@@ -106,6 +106,7 @@ func TestTheProtoFileSaysWhatIsWritten(t *testing.T) {
 		&protocol.BatchResult{Messages: all, IDs: append(ids[:0:0], ids...)},
 		&protocol.RegisterTMResult{Result: failed, Identified: true, Version: "2.5.0"},
 		&protocol.RegisterRMResult{Result: failed, Identified: true, Version: "2.5.0"},
+		&protocol.UnregisterRMResult{Result: failed, Identified: true, Version: "2.5.0"},
 		&protocol.BranchReportResult{TxResult: protocol.OK()},
 	)
 	seen := map[string]bool{}

@@ -87,7 +87,7 @@ func TestARequestThatCannotBeEncodedIsAnError(t *testing.T) {
 		_, err := client.Call(testContext(t), &protocol.BranchRegister{LockKey: "t:\xff"}, nil)
 		require.ErrorIs(t, err, codec.ErrInvalid)
 		assert.True(t, SafeToRetry(err))
-		require.ErrorIs(t, client.Send(&protocol.UnregisterRM{}), codec.ErrUnknownType)
+		require.ErrorIs(t, client.Send(&protocol.UnregisterRM{ResourceIDs: "\xff"}), codec.ErrInvalid)
 	}
 	client, _ := newPair(t, Options{Codec: 4}, Options{})
 	_, err := client.Call(testContext(t), &protocol.GlobalBegin{}, nil)
