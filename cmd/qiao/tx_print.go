@@ -147,16 +147,19 @@ func in(at time.Time) string {
 func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
 	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
-	connected := "no service is connected that can carry out its orders"
+	service, connected := b.Client, "no service is connected that can carry out its orders"
 	switch {
 	case protocol.IsHTTPClient(b.Client):
 		connected = "the server calls its URLs"
+		if b.Service != "" { // which older servers do not say
+			service = b.Service + ", enlisted by " + b.Client
+		}
 	case b.Connected && b.Gone:
 		connected = "its connection has ended, and another process that can carry out its orders is connected"
 	case b.Connected:
 		connected = "connected"
 	}
-	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(b.Client), connected)
+	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(service), connected)
 	if b.Argument != "" {
 		fmt.Fprintf(out, "  argument\t%s\n", display.Escape(b.Argument))
 	}

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"net/http"
 	"strconv"
 	"strings"
@@ -41,7 +42,8 @@ func Verify(r *http.Request, body []byte, now time.Time, secret string) error {
 			return nil
 		}
 	}
-	return errors.New("the header Qiao-Signature does not match: use a secret of the coordinator's http.secret-file")
+	return fmt.Errorf("the header Qiao-Signature does not match: use a secret of the coordinator's http.secret-file; "+
+		"if a proxy rewrites paths, give barrier.VerifyTarget the enlisted one instead of %.100q", target(r))
 }
 
 func signature(r *http.Request, body []byte, secret string) string {
@@ -49,12 +51,15 @@ func signature(r *http.Request, body []byte, secret string) string {
 	for _, name := range [...]string{headerTimestamp, "Qiao-Xid", "Qiao-Branch", "Qiao-Op", "Qiao-Action"} {
 		text = append(append(text, r.Header.Get(name)...), '\n')
 	}
-	target := r.RequestURI // as it was received, whatever prefix a router has stripped
-	if target == "" {
-		target = r.URL.RequestURI()
-	}
 	mac := hmac.New(sha256.New, []byte(secret))
-	mac.Write(append(append(text, target...), '\n'))
+	mac.Write(append(append(text, target(r)...), '\n'))
 	mac.Write(body)
 	return "v1=" + hex.EncodeToString(mac.Sum(nil))
+}
+
+func target(r *http.Request) string {
+	if r.RequestURI != "" { // as it was received, whatever prefix a router has stripped
+		return r.RequestURI
+	}
+	return r.URL.RequestURI()
 }

@@ -11,6 +11,7 @@ import (
 )
 
 // Argument returns what phase two of a TCC branch or a compensable call gets, without the metadata that clients add.
+// That includes the values of an HTTP branch's headers, which must never be shown.
 func Argument(b *storage.Branch) string {
 	if b.Type != protocol.TypeTCC && b.Type != protocol.TypeSagaAnnotation {
 		return ""

@@ -209,6 +209,8 @@ func (d *description) schema(t reflect.Type, about string) object {
 		return d.schema(t.Elem(), about)
 	case t.Kind() == reflect.Slice:
 		s = object{"type": "array", "items": d.schema(t.Elem(), "")}
+	case t.Kind() == reflect.Map:
+		s = object{"type": "object", "additionalProperties": d.schema(t.Elem(), "")}
 	case t.Kind() == reflect.Struct:
 		s = object{"$ref": "#/components/schemas/" + d.define(t)}
 	case t.Kind() == reflect.String:

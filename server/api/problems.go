@@ -38,8 +38,7 @@ func problemOf(state *storage.State, item *operator.Transaction) operator.Proble
 	p := operator.Problem{Service: g.ApplicationID}
 	cause := mainProblem(state)
 	if b := state.Branch(cause.Branch); b != nil {
-		owner, _, _ := strings.Cut(b.ClientID, ":") // application:ip:port
-		p.Service, p.Resource = cmp.Or(owner, p.Service), protocol.HideCredentials(b.ResourceID)
+		p.Service, p.Resource = cmp.Or(b.Service(), p.Service), protocol.HideCredentials(b.ResourceID)
 	} else if cause.Branch == protocol.WholeSaga {
 		p.Resource = g.ApplicationID + "#" + g.Group
 	}
@@ -110,10 +109,17 @@ func (q *request) problemFilter() (problemFilter, error) {
 	return f, nil
 }
 
-func (f problemFilter) selects(p operator.Problem) bool {
+func (f problemFilter) selects(state *storage.State, p operator.Problem) bool {
 	names := strings.Split(f.problems, ",")
 	return (f.problems == "" || slices.Contains(names, p.Kind) || slices.Contains(names, p.ID)) &&
-		(f.service == "" || f.service == p.Service) && (f.table == "" || f.table == p.Table)
+		(f.service == "" || f.service == p.Service || joinedAs(state, f.service)) && (f.table == "" || f.table == p.Table)
+}
+
+// joinedAs reports whether the application has joined another's transaction with the failing branch. A service that
+// enlists itself over HTTP is thus found by its name as well as by its host.
+func joinedAs(state *storage.State, application string) bool {
+	b := state.Branch(mainProblem(state).Branch)
+	return b != nil && b.Application() == application && application != state.Global.ApplicationID
 }
 
 // stuckTime is how long one request may page through the stuck transactions.

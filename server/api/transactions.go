@@ -362,7 +362,7 @@ const maxLocksListed = 100
 func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.Problem) operator.Branch {
 	shown := operator.Branch{
 		ID: b.ID, Type: b.Type.String(), Status: b.Status.String(), Resource: protocol.HideCredentials(b.ResourceID), Client: b.ClientID,
-		Registered: moment(b.RegisteredAt), Connected: s.connected(state, b), Locks: []string{},
+		Service: b.Service(), Registered: moment(b.RegisteredAt), Connected: s.connected(state, b), Locks: []string{},
 		Gone: b.ClientID != "" && !protocol.IsHTTPClient(b.ClientID) && !s.cfg.Peers.Has(b.ClientID),
 	}
 	for _, p := range problems {

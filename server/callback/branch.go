@@ -4,10 +4,13 @@
 package callback
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/url"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -20,12 +23,49 @@ type stored struct {
 	Confirm string          `json:"confirm,omitempty"`
 	Cancel  string          `json:"cancel"`
 	Body    json.RawMessage `json:"body,omitempty"`
+	// HeaderNames are for operators, who see no key that begins with sys::.
+	HeaderNames []string          `json:"headers,omitempty"`
+	Headers     map[string]string `json:"sys::headers,omitempty"`
 }
 
-// Registration checks a branch's URLs, and returns the request that adds it to the transaction x.
+// withHeaders is the application data of a branch that has headers. It has the form of Seata's action context, whose
+// sys:: keys every release hides. A node that knows no headers finds no URL in it and retries, where a call without the
+// tenant might be answered as an empty rollback.
+type withHeaders struct {
+	Context *stored `json:"actionContext"`
+}
+
+func (s *stored) encode() (string, error) {
+	var data any = s
+	if len(s.Headers) > 0 {
+		data = withHeaders{s}
+	}
+	var text strings.Builder
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(data)
+	return strings.TrimSpace(text.String()), err
+}
+
+func decode(text string) (*stored, error) {
+	var either struct {
+		stored
+		withHeaders
+	}
+	if err := json.Unmarshal([]byte(text), &either); err != nil {
+		return nil, fmt.Errorf("the branch's application data was changed in the store: %w", err)
+	}
+	return cmp.Or(either.Context, &either.stored), nil
+}
+
+// Registration checks a branch's URLs and headers, and returns the request that adds it to the transaction x.
 func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.BranchRegister, error) {
 	m := &protocol.BranchRegister{XID: x, Type: protocol.TypeTCC}
-	data := stored{b.Confirm, b.Cancel, b.Body}
+	headers, err := checkHeaders(b.Headers)
+	if err != nil {
+		return nil, fmt.Errorf("headers: %w", err)
+	}
+	data := stored{b.Confirm, b.Cancel, b.Body, slices.Sorted(maps.Keys(headers)), headers}
 	switch {
 	case !utf8.Valid(b.Body):
 		return nil, errors.New("body is not UTF-8")
@@ -42,12 +82,9 @@ func (c *Client) Registration(x string, b *operator.NewBranch) (*protocol.Branch
 			return nil, fmt.Errorf("%s: %w", field[0], err)
 		}
 	}
-	var text strings.Builder
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	err := encoder.Encode(data)
 	// The coordinator has a queue for each resource. With the host in it, a slow participant fills only its own.
 	u, _ := url.Parse(data.Cancel) // which was checked
-	m.ResourceID, m.ApplicationData = u.Scheme+"://"+u.Host+"#"+b.Action, strings.TrimSpace(text.String())
+	m.ResourceID = u.Scheme + "://" + u.Host + "#" + b.Action
+	m.ApplicationData, err = data.encode()
 	return m, err
 }

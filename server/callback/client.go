@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -92,13 +91,18 @@ func (c *Client) end(ctx context.Context, b *protocol.BranchOrder, op operation)
 
 // call returns BranchUnknown if the participant may still be working on the call.
 func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation) (protocol.BranchStatus, error) {
-	r, err := c.request(ctx, b, op)
+	data, err := decode(b.ApplicationData)
+	if err != nil {
+		return op.retry, err
+	}
+	r, err := c.request(ctx, b, data, op)
 	if err != nil {
 		return op.retry, err
 	}
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
-		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %w", r.URL.Host, r.URL.Path, err)
+		// The error may quote a malformed answer.
+		return protocol.BranchUnknown, fmt.Errorf("no answer from %s%s: %s", r.URL.Host, r.URL.Path, mask(err.Error(), data.Headers))
 	}
 	defer response.Body.Close()
 	body, _ := io.ReadAll(io.LimitReader(response.Body, maxAnswer)) // the status counts, wherever the text ends
@@ -113,15 +117,10 @@ func (c *Client) call(ctx context.Context, b *protocol.BranchOrder, op operation
 	case code > http.StatusNotImplemented: // from a proxy that has given up
 		status = protocol.BranchUnknown
 	}
-	reason := strings.ToValidUTF8(strings.TrimSpace(string(body[:min(len(body), maxReason)])), "")
-	return status, fmt.Errorf("%s%s answered %d: %q", r.URL.Host, r.URL.Path, response.StatusCode, reason)
+	return status, fmt.Errorf("%s%s answered %d: %q", r.URL.Host, r.URL.Path, response.StatusCode, mask(string(body), data.Headers))
 }
 
-func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, op operation) (*http.Request, error) {
-	var data stored
-	if err := json.Unmarshal([]byte(b.ApplicationData), &data); err != nil {
-		return nil, fmt.Errorf("the branch's application data was changed in the store: %w", err)
-	}
+func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, data *stored, op operation) (*http.Request, error) {
 	target := data.Cancel
 	if op == confirmOp {
 		target = data.Confirm
@@ -141,6 +140,9 @@ func (c *Client) request(ctx context.Context, b *protocol.BranchOrder, op operat
 		"Content-Type": {"application/json"}, "User-Agent": {"qiao"},
 		"Qiao-Xid": {b.XID}, "Qiao-Branch": {strconv.FormatInt(b.BranchID, 10)}, "Qiao-Op": {op.name}, "Qiao-Action": {action},
 		"Idempotency-Key": nil, // is not sent, but lets net/http retry at once if the participant has closed an idle connection
+	}
+	for name, value := range data.Headers {
+		r.Header.Set(name, value)
 	}
 	callsign.Sign(r, data.Body, time.Now(), c.secrets...)
 	return r, nil

@@ -52,7 +52,7 @@ func (w *waits) list() (away []operator.Away, xids []string) {
 			continue
 		}
 		shown, first := protocol.HideCredentials(resource), slices.Min(slices.Collect(maps.Keys(of.xids)))
-		application, _, _ := strings.Cut(of.xids[first].client, ":") // application:ip:port
+		application := (&storage.Branch{ClientID: of.xids[first].client, ResourceID: resource}).Service()
 		if application == "" && strings.Contains(resource, "#") {
 			// Any engine of application#group takes the phase-two requests of a saga.
 			application, _, _ = strings.Cut(resource, "#")

@@ -113,7 +113,7 @@ func (r *record) uncertain() bool {
 }
 
 func (r *record) services() iter.Seq[string] {
-	return strings.FieldsFuncSeq(r.participants, func(c rune) bool { return c == ':' })
+	return storage.SplitParticipants(r.participants)
 }
 
 func (r *record) cause() string {

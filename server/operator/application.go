@@ -23,6 +23,8 @@ type NewBranch struct {
 	Compensate string `json:"compensate,omitempty"`
 	// Body is sent with these calls: {} by default.
 	Body json.RawMessage `json:"body,omitempty"`
+	// Headers are sent with these calls too: at most 16, with 4096 bytes in all. Their values are never shown.
+	Headers map[string]string `json:"headers,omitempty"`
 }
 
 // Enlisted names a branch that is durable, so that its try may run.

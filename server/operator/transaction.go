@@ -90,6 +90,8 @@ type Branch struct {
 	// answered.
 	Status   string `json:"status"`
 	Resource string `json:"resource"`
+	// Service carries out phase two: an application, or the host of a branch that was enlisted over HTTP.
+	Service string `json:"service,omitempty"`
 	// Client is "application:ip:port" of the process that registered the branch.
 	Client     string    `json:"client"`
 	Registered time.Time `json:"registered"`

@@ -13,3 +13,12 @@ import (
 func Verify(r *http.Request, body []byte, secret string) error {
 	return callsign.Verify(r, body, time.Now(), secret)
 }
+
+// VerifyTarget is [Verify] behind a proxy that rewrites paths. target is the path and query as they were enlisted, such
+// as "/stock" + r.RequestURI if the proxy strips /stock. Do not take it from a header: whoever sets that could replay a
+// call that was meant for another endpoint.
+func VerifyTarget(r *http.Request, body []byte, secret, target string) error {
+	enlisted := *r
+	enlisted.RequestURI = target
+	return Verify(&enlisted, body, secret)
+}

@@ -46,7 +46,7 @@ def enter(cursor: Cursor, op: str, xid: str, branch: str, action: str) -> bool:
 
 
 def is_signed(secret: str, header: Callable[[str], str | None], target: str, body: bytes) -> bool:
-    """Return whether a call is the coordinator's. target is the URL's path and query."""
+    """Return whether a call is the coordinator's. target is the path and query as they were enlisted."""
     fields = [header(f"Qiao-{name}") or "" for name in ("Timestamp", "Xid", "Branch", "Op", "Action")]
     text = "\n".join([*fields, target, ""]).encode() + body
     want = b"v1=" + hmac.new(secret.encode(), text, "sha256").hexdigest().encode()

@@ -41,7 +41,7 @@ export async function enter(tx: Transaction, op: Op, xid: string, branch: string
   throw new RefusedError(`cannot ${op} branch ${branch}: it has ended otherwise`);
 }
 
-/** Returns whether a call is the coordinator's. target is the URL's path and query. */
+/** Returns whether a call is the coordinator's. target is the path and query as they were enlisted. */
 export function isSigned(secret: string, headers: IncomingHttpHeaders, target: string, body: Buffer): boolean {
   const header = (name: string): string => String(headers[`qiao-${name}`] ?? "");
   const text = [...["timestamp", "xid", "branch", "op", "action"].map(header), target, ""].join("\n");

@@ -103,7 +103,7 @@ const branch = (d, b) => [
   !b.connected && !b.error && h("p", { class: "notice waiting" }, t("disconnected")),
   facts([
     [t("branch"), h("span", { class: "xid" }, b.id, copyButton(b.id, t("branch")))],
-    [t("client"), h("code", null, text(b.client))],
+    [t(b.client.endsWith(":http") ? "enlistedBy" : "client"), h("code", null, text(b.client))],
     [t("registered"), when(b.registered)],
   ]),
   b.argument && h("dl", { class: "work" }, h("dt", null, t("argument")), h("dd", null, h("code", null, text(b.argument)))),

@@ -168,6 +168,7 @@ export const en = {
   "noBranches": "No service has taken part yet.",
   "registered": "Registered",
   "client": "Client",
+  "enlistedBy": "Enlisted by",
   "noLocks": "It has locked no rows.",
   "moreLocks": "and {n} more locked rows",
   "allLocks": "Show all locked rows",

@@ -169,6 +169,7 @@ export const zh = {
   "noBranches": "还没有服务参与该事务。",
   "registered": "注册时间",
   "client": "客户端",
+  "enlistedBy": "登记方",
   "noLocks": "没有锁定任何行。",
   "moreLocks": "另有 {n} 行被锁定",
   "allLocks": "查看全部锁定的行",

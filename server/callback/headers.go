@@ -1,0 +1,71 @@
+package callback
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"strings"
+)
+
+const (
+	maxHeaders     = 16
+	maxHeaderBytes = 4096 // of all names and values
+)
+
+var (
+	headerName  = regexp.MustCompile(`^[\w-]{1,64}$`)
+	headerValue = regexp.MustCompile(`^[ -~]*$`)
+	// reserved matches the headers of Qiao, those of the transport, and those with which proxies and frameworks would
+	// take a call elsewhere than the allow-list permits.
+	reserved = regexp.MustCompile(`(?i)^(qiao-.*|tx-xid|tx-branch-type|idempotency-key|user-agent|` +
+		`host|content-.*|connection|keep-alive|te|trailer|transfer-encoding|accept-encoding|upgrade|http2-settings|expect|proxy(-.*)?|` +
+		`via|forwarded|x-forwarded-.*|x-real-ip|x-(original|rewrite)-ur[il]|x-http-method.*|x-method-override|x-envoy-.*)$`)
+	word = regexp.MustCompile(`[[:alnum:]]+`)
+)
+
+// checkHeaders returns a branch's headers with canonical names. Its errors quote no value.
+func checkHeaders(given map[string]string) (map[string]string, error) {
+	headers, size := make(map[string]string, len(given)), 0
+	for name, value := range given {
+		name = http.CanonicalHeaderKey(name)
+		switch _, repeated := headers[name]; {
+		case !headerName.MatchString(name): // not quoted, because it may be a whole line with its value
+			return nil, fmt.Errorf("a name of %d bytes is invalid: use 1 to 64 letters, digits and - _", len(name))
+		case reserved.MatchString(strings.ReplaceAll(name, "_", "-")): // which CGI and WSGI do not distinguish
+			return nil, fmt.Errorf("%s belongs to Qiao, the transport or proxies: leave it out", name)
+		case repeated:
+			return nil, fmt.Errorf("%s is there twice: join its values with a comma", name)
+		case !headerValue.MatchString(value):
+			return nil, fmt.Errorf("the value of %s is not printable ASCII: percent-encode it", name)
+		}
+		headers[name] = value
+		size += len(name) + len(value)
+	}
+	if len(headers) > maxHeaders || size > maxHeaderBytes {
+		return nil, fmt.Errorf("there are %d with %d bytes: send at most %d with %d bytes", len(headers), size, maxHeaders, maxHeaderBytes)
+	}
+	return headers, nil
+}
+
+// mask returns the beginning of a participant's text, with asterisks wherever it repeats a header's value. It looks for
+// each word of a value too, because error pages escape punctuation, and quote a token without its scheme.
+func mask(text string, headers map[string]string) string {
+	const shortWord = 3 // so few letters are inside many other words
+	text = text[:min(len(text), maxReason+maxHeaderBytes)]
+	var patterns []string
+	for _, value := range headers {
+		for _, part := range append(word.FindAllString(value, -1), strings.TrimSpace(value)) {
+			if len(part) > shortWord {
+				patterns = append(patterns, regexp.QuoteMeta(part))
+			} else {
+				patterns = append(patterns, `\b`+regexp.QuoteMeta(part)+`\b`)
+			}
+		}
+	}
+	if len(patterns) > 0 {
+		values := regexp.MustCompile("(?i)" + strings.Join(patterns, "|"))
+		values.Longest()
+		text = values.ReplaceAllStringFunc(text, func(found string) string { return strings.Repeat("*", len(found)) })
+	}
+	return strings.ToValidUTF8(strings.TrimSpace(text[:min(len(text), maxReason)]), "")
+}
