@@ -10,20 +10,30 @@ import (
 )
 
 func keylessReturning(ctx context.Context, s *step) (Result, error) {
-	table := s.Targets[0].Table
-	columns := image.Columns(table)
-	out, err := s.send(ctx, s.extended(s.dialect.SelectList("", columns), len(columns)))
+	out, err := s.send(ctx, s.returningKeyless())
 	if err != nil {
 		return Result{}, err
 	}
-	after, err := s.rows.Decode(table, columns, out.Extra, 0)
-	if err == nil {
-		err = s.journal.record(table, image.Image{}, after)
-	}
+	after, err := s.recordKeyless(out.Extra)
 	if err != nil {
 		return Result{}, err
 	}
 	return withOwnInsertID(ctx, s, out, after)
+}
+
+// returningKeyless is the INSERT with the columns that recordKeyless takes.
+func (s *step) returningKeyless() Command {
+	columns := image.Columns(s.Targets[0].Table)
+	return s.extended(s.dialect.SelectList("", columns), len(columns))
+}
+
+func (s *step) recordKeyless(rows [][]any) (image.Image, error) {
+	table := s.Targets[0].Table
+	after, err := s.rows.Decode(table, image.Columns(table), rows, 0)
+	if err == nil {
+		err = s.journal.record(table, image.Image{}, after)
+	}
+	return after, err
 }
 
 // withOwnInsertID is withInsertID for an INSERT to which AT may have added RETURNING. With AutoIncrement, that would have

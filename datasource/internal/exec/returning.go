@@ -35,7 +35,11 @@ func returning(ctx context.Context, s *step) (_ Result, err error) {
 	if err != nil {
 		return Result{}, err
 	}
-	old, now := image.Image{}, returned
+	return out.Result, recordReturned(ctx, s, b, returned)
+}
+
+func recordReturned(ctx context.Context, s *step, b before, returned image.Image) (err error) {
+	t, old, now := b.Target, image.Image{}, returned
 	if s.Statement.Kind == sqlparse.Update || len(t.Cascades()) > 0 {
 		if old, err = image.Matching(t.Table, b.rows, returned); errors.Is(err, image.ErrNoRow) {
 			err = fmt.Errorf("%w: %w", ErrRowsMoved, err)
@@ -50,32 +54,48 @@ func returning(ctx context.Context, s *step) (_ Result, err error) {
 	if err == nil {
 		err = s.journal.record(t.Table, old, now)
 	}
-	return out.Result, err
+	return err
 }
 
-// runReturningImages runs the statement with the columns of its image, and RowOrigin at the end. If the before image
-// comes with it, that is stored in b.
-func runReturningImages(ctx context.Context, s *step, b *before) (out outcome, returned image.Image, err error) {
-	columns, name := image.Columns(b.Table), s.Statement.Qualifier()
+// returningImages is the statement with the columns of its images, and RowOrigin at the end.
+func (s *step) returningImages(table *schema.Table) Command {
+	columns, name := image.Columns(table), s.Statement.Qualifier()
 	list, n := s.dialect.SelectList(name, columns), len(columns)
-	withOld := s.Strategy == plan.Returning && s.Statement.Kind == sqlparse.Update
-	if withOld {
+	if s.returnsOld() {
 		list, n = list+", "+s.dialect.SelectList("old", columns), 2*n
 	}
-	cmd := s.extended(list+", "+s.returner().RowOrigin(b.Table, name), n+originColumns)
+	return s.extended(list+", "+s.returner().RowOrigin(table, name), n+originColumns)
+}
+
+func (s *step) returnsOld() bool {
+	return s.Strategy == plan.Returning && s.Statement.Kind == sqlparse.Update
+}
+
+// decodeReturned converts AT's columns of returningImages. If the before image is among them, that is stored in b.
+func (s *step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
+	columns := image.Columns(b.Table)
+	if len(rows) > 0 {
+		err = checkOrigin(b.Table, rows, len(rows[0])-originColumns)
+	}
+	if err == nil && s.returnsOld() {
+		b.rows, err = s.rows.Decode(b.Table, columns, rows, len(columns))
+	}
+	if err != nil {
+		return image.Image{}, err
+	}
+	return s.rows.Decode(b.Table, columns, rows, 0)
+}
+
+// runReturningImages runs returningImages. If the before image comes with it, that is stored in b.
+func runReturningImages(ctx context.Context, s *step, b *before) (out outcome, returned image.Image, err error) {
+	cmd := s.returningImages(b.Table)
 	if s.Statement.Returns || s.Strategy != plan.Returning && s.Strategy != plan.PipelinedImage {
 		out, err = s.send(ctx, cmd)
 	} else {
 		out, err = runPipelined(ctx, s, b, cmd.Statement)
 	}
 	if err == nil {
-		err = checkOrigin(b.Table, out.Extra, n)
-	}
-	if err == nil && withOld {
-		b.rows, err = s.rows.Decode(b.Table, columns, out.Extra, len(columns))
-	}
-	if err == nil {
-		returned, err = s.rows.Decode(b.Table, columns, out.Extra, 0)
+		returned, err = s.decodeReturned(b, out.Extra)
 	}
 	if err == nil && b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete { // foreign keys have acted since
 		returned, err = readAfter(ctx, s, b.Table, returned)

@@ -173,17 +173,22 @@ func upsertReturningImages(ctx context.Context, s *step, b before) (r upserted, 
 	if r.outcome, r.returned, err = runReturningImages(ctx, s, &b); err != nil {
 		return r, err
 	}
-	r.after = r.returned
-	for _, row := range r.Extra {
-		if dialect.Text(row[len(row)-1]) != "0" {
-			r.updated++
-		}
-	}
+	r.after, r.updated = r.returned, countUpdated(r.Extra)
 	keys, err := rowread.Keys(b.Table, r.returned)
 	if len(keys) > 0 && b.Table.Partitioned && b.Statement.Conflict == sqlparse.Change {
 		r.updated, err = s.returner().CountUpdated(ctx, s.session, b.Table, keys)
 	}
 	return r, err
+}
+
+// countUpdated counts the returned rows whose RowOrigin says that they were there before.
+func countUpdated(rows [][]any) (n int) {
+	for _, row := range rows {
+		if dialect.Text(row[len(row)-1]) != "0" {
+			n++
+		}
+	}
+	return n
 }
 
 func upsertReturningKeys(ctx context.Context, s *step, b before) (r upserted, err error) {
