@@ -10,7 +10,7 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 			return nil, err
 		}
 	}
-	defer func() { err = c.advise(ctx, c.markDeadlock(err)) }()
+	defer func() { err = c.advise(ctx, "", c.markDeadlock(err)) }()
 	op, err := c.admit(scope, batch)
 	if err != nil {
 		return nil, err

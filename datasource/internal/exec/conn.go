@@ -65,7 +65,7 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 
 // Execute runs a request in a protected scope.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
-	defer func() { err = c.advise(ctx, blameContext(ctx, c.markDeadlock(err))) }()
+	defer func() { err = c.advise(ctx, r.SQL, blameContext(ctx, c.markDeadlock(err))) }()
 	script, err := c.split(ctx, scope, r)
 	if err != nil {
 		return result, err
@@ -92,7 +92,7 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 
 // execute runs one parsed statement. reads is how the rows of a plain query are fetched.
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
-	defer func() { result.Statement = r.Parsed }()
+	defer func() { result.Statement, err = r.Parsed, c.withServerError(ctx, r, err) }()
 	defer c.doubtSession(r.Parsed)
 	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); err != nil {
 		return result, c.explainRead(err)
@@ -149,7 +149,7 @@ func (c *Conn) Lend(ctx context.Context, work func() error) error {
 		return err
 	}
 	if scope.XID != "" {
-		return c.advise(ctx, sqlparse.Refuse(
+		return c.advise(ctx, "", sqlparse.Refuse(
 			"work on the driver's own connection inside of the global transaction "+scope.XID+", which a rollback would not undo",
 			"do it outside of that, with a context that does not carry it"))
 	}

@@ -40,21 +40,32 @@ func isRefusal(err error) bool {
 		meta.ErrNoTable, meta.ErrNoPrimaryKey, meta.ErrNotATable)
 }
 
-// advise adds a way out to the refusal of a statement.
-func (c *Conn) advise(ctx context.Context, err error) error {
+// advise adds a way out to the refusal of a statement, if there is one. query may be empty.
+func (c *Conn) advise(ctx context.Context, query string, err error) error {
 	if !isAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
-		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable) {
+		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable) || isInvalid(err) {
 		return err
 	}
 	switch scope, _ := c.scope(ctx); {
 	case scope.LocksOnly:
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
-	case c.caps.XA && !c.source.LockReads:
+	case c.caps.XA && !c.source.LockReads && !c.endsTransaction(query):
 		return fmt.Errorf("%w; or run the local transaction under XA, with Config.AlsoXA in datasource.Open and a context of datasource.WithXA "+
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
 	}
 	return err
+}
+
+// endsTransaction reports whether a text begins or ends a transaction, which no branch under XA may do either.
+func (c *Conn) endsTransaction(query string) bool {
+	switch verb := sqlparse.Verb(c.dialect.ID(), query); verb {
+	case "BEGIN", "START", "COMMIT", "END", "ROLLBACK", "ABORT", "XA":
+		return true
+	default:
+		return !c.caps.TransactionalDDL && !makesTemporary.MatchString(query) &&
+			(verb == "TRUNCATE" || verb == "LOCK" || slices.Contains(ddlVerbs, verb))
+	}
 }
 
 // interrupted is the error of a connection that the driver has given up because the caller's context ended.

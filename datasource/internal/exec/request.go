@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"slices"
 
@@ -19,7 +18,7 @@ func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, er
 		return nil, err
 	}
 	st, err := c.parse(query)
-	return st, c.advise(ctx, c.withServerError(ctx, query, err))
+	return st, c.advise(ctx, query, c.withServerError(ctx, Request{SQL: query}, err))
 }
 
 func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
@@ -34,16 +33,6 @@ func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	}
 	c.parsed.Put(query, st)
 	return st, nil
-}
-
-// withServerError adds the server's own error to a syntax error, because programs look at its code.
-func (c *Conn) withServerError(ctx context.Context, query string, err error) error {
-	if errors.Is(err, sqlparse.ErrSyntax) && (c.tx == nil || !c.caps.ErrorAborts) {
-		if own := c.session.driver.CheckSyntax(ctx, query); own != nil {
-			return fmt.Errorf("%w (%w)", own, err)
-		}
-	}
-	return err
 }
 
 // command is the request as the application wrote it. fetch applies if it wants rows, and the statement can have any.

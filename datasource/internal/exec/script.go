@@ -30,7 +30,7 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	}
 	if len(texts) < 2 {
 		r.Parsed, err = c.parse(r.SQL)
-		return []Request{r}, c.withServerError(ctx, r.SQL, err)
+		return []Request{r}, c.withServerError(ctx, r, err)
 	}
 	whole, protected := &sqlparse.Statement{Kind: sqlparse.Local}, false
 	for i, text := range texts {

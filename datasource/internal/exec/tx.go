@@ -183,7 +183,8 @@ func (t *Tx) fail(err error, changed bool) {
 	}
 	t.unverify()
 	class := t.conn.dialect.Classify(err)
-	harmless := class.Is(dialect.StatementOnly) || class == 0 && (isRefusal(err) || isAny(err, rm.ErrLockConflict, errSchemaChanged))
+	harmless := class.Is(dialect.StatementOnly) || isInvalid(err) ||
+		class == 0 && (isRefusal(err) || isAny(err, rm.ErrLockConflict, errSchemaChanged))
 	if t.rollbackOnly == nil && (changed || !harmless) {
 		t.rollbackOnly, t.recoverable = err, class.Is(dialect.Recoverable) || changed && t.conn.caps.ErrorAborts
 	}

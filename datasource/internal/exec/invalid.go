@@ -1,0 +1,69 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+)
+
+// invalidStatement is AT's refusal of a statement that the database would not run either. It wraps both errors.
+type invalidStatement struct{ error }
+
+func (i invalidStatement) Unwrap() error { return i.error }
+
+func isInvalid(err error) bool {
+	_, ok := errors.AsType[invalidStatement](err)
+	return ok
+}
+
+// withServerError adds the server's own error to a refusal, because programs look at its code: that of a missing table
+// or privilege, for example. The statement does not run, and the transaction stays usable.
+func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
+	syntax := errors.Is(err, sqlparse.ErrSyntax)
+	if !syntax && !(isRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)) || c.tx != nil && c.tx.rollbackOnly != nil {
+		return err
+	}
+	own := c.withoutAbort(ctx, func() error {
+		if syntax || c.caps.ScanLocks { // there EXPLAIN may run subqueries, and PREPARE checks privileges too
+			return c.session.driver.CheckSyntax(ctx, r.SQL)
+		}
+		_, err := c.session.driver.Exec(ctx, "EXPLAIN "+r.SQL, r.Args...)
+		return err
+	})
+	switch {
+	case own == nil:
+	case c.caps.Embedded || blamesStatement(own):
+		return invalidStatement{fmt.Errorf("%w (%w)", own, err)}
+	case syntax:
+		return fmt.Errorf("%w (%w)", own, err)
+	}
+	return err
+}
+
+// blamesStatement reports whether an error is about syntax, names, privileges or the number of values.
+func blamesStatement(err error) bool {
+	return strings.HasPrefix(sqlerr.SQLState(err), "42") || sqlerr.NoTable(err) ||
+		slices.Contains([]uint16{1044, 1049, 1054, 1064, 1110, 1136, 1142, 1143}, sqlerr.MySQLNumber(err))
+}
+
+// withoutAbort returns the error of a check, and keeps it from aborting the transaction. It is nil if that is impossible.
+func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict error) {
+	if c.tx == nil || !c.caps.ErrorAborts {
+		return check()
+	}
+	_, err := c.session.Exec(ctx, "SAVEPOINT qiao_check")
+	if err == nil {
+		verdict = check()
+		_, err = c.session.Exec(ctx, "ROLLBACK TO SAVEPOINT qiao_check")
+	}
+	if err == nil {
+		_, err = c.session.Exec(ctx, "RELEASE SAVEPOINT qiao_check")
+	}
+	c.tx.fail(err, false)
+	return verdict
+}
