@@ -13,9 +13,11 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// SendBatch runs the queued statements, all or none. In a global transaction they run one by one before it returns, and
+// SendBatch runs the queued statements, all or none. In a global transaction they run before it returns, and
 // Batch.BeginTx is refused.
 func (c *Conn) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
+	c.reclaim()
+	defer c.lend()
 	results, err := c.sendBatch(ctx, b)
 	if err != nil {
 		c.finish()
@@ -73,6 +75,49 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 		batch.results = append(batch.results, c.rowsOf(result))
 	}
 	return batch, nil
+}
+
+var _ exec.Batcher = (*checkout)(nil)
+
+func (co *checkout) RunBatch(ctx context.Context, commands []exec.Command) (results []exec.Result, err error) {
+	if co.conn == nil {
+		return nil, errReleased
+	}
+	var batch pgx.Batch
+	for _, cmd := range commands {
+		batch.Queue(cmd.SQL, cmd.Args...)
+	}
+	answers := co.conn.SendBatch(ctx, &batch)
+	for _, cmd := range commands {
+		result, err := co.nextResult(ctx, answers, cmd)
+		if err != nil {
+			_ = answers.Close() // it repeats the error
+			if own, ok := errors.AsType[*pgconn.PgError](err); ok {
+				err = own // as a single statement would report it, without AT's text
+			}
+			return results, err
+		}
+		results = append(results, result)
+	}
+	if err := answers.Close(); err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// nextResult shows the command to a tracer that knows no batches.
+func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cmd exec.Command) (_ exec.Result, err error) {
+	var rows pgx.Rows
+	if tracer := co.pool.queryTracer; tracer != nil {
+		ctx = tracer.TraceQueryStart(ctx, co.conn, pgx.TraceQueryStartData{SQL: cmd.SQL, Args: cmd.Args})
+		defer func() {
+			tracer.TraceQueryEnd(ctx, co.conn, pgx.TraceQueryEndData{CommandTag: rows.CommandTag(), Err: err})
+		}()
+	}
+	if rows, err = answers.Query(); err != nil {
+		return exec.Result{}, err
+	}
+	return buffer(rows, cmd.Extra)
 }
 
 // connBatch notifies its connection when it is closed.

@@ -22,11 +22,14 @@ type Conn struct {
 	tx *tx
 	// transient means that the pool has acquired it for one call or transaction.
 	transient bool
+	// tap is set once Tx.Conn has been called.
+	tap *tap
 }
 
 // Release returns the connection to the pool, and rolls an open transaction back. Further calls do nothing.
 func (c *Conn) Release() {
-	c.tx = nil
+	c.reclaim()
+	c.tx, c.tap = nil, nil
 	c.checkout.exec.Release()
 	_ = c.checkout.exec.Close(c.checkout.detach) // which cannot fail
 }
@@ -36,6 +39,7 @@ func (c *Conn) finish() {
 	if c.transient && c.tx == nil {
 		c.Release()
 	}
+	c.lend()
 }
 
 // Ping checks that the database answers.
@@ -43,12 +47,20 @@ func (c *Conn) Ping(ctx context.Context) error {
 	if c.checkout.conn == nil {
 		return errReleased
 	}
+	c.reclaim()
+	defer c.lend()
 	return c.checkout.conn.Ping(ctx)
 }
 
 // Raw calls f with pgx's own connection, for work such as WaitForNotification. f must not keep it. AT cannot undo that
 // work, so in a global transaction Raw fails with datasource.ErrUnsupported.
 func (c *Conn) Raw(ctx context.Context, f func(*pgx.Conn) error) error {
+	c.reclaim()
+	defer c.lend()
+	return c.raw(ctx, f)
+}
+
+func (c *Conn) raw(ctx context.Context, f func(*pgx.Conn) error) error {
 	co := &c.checkout
 	if co.conn == nil {
 		return errReleased
@@ -143,6 +155,8 @@ func (c *Conn) execute(ctx context.Context, scope exec.Scope, sql string, args [
 
 // Exec runs a statement.
 func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.CommandTag, err error) {
+	c.reclaim()
+	defer c.lend()
 	scope, err := c.enter(ctx, sql)
 	if err != nil {
 		return tag, err
@@ -159,6 +173,8 @@ func (c *Conn) Exec(ctx context.Context, sql string, args ...any) (tag pgconn.Co
 
 // Query runs a query. In a global transaction, the Conn method of its rows returns nil.
 func (c *Conn) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
+	c.reclaim()
+	defer c.lend()
 	scope, err := c.enter(ctx, sql)
 	rows := &connRows{conn: c, protected: scope.Protected()}
 	switch {

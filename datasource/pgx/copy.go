@@ -18,6 +18,8 @@ const maxCopyArgs = 2000
 // CopyFrom inserts the rows of src, all or none. In a global transaction it reads them into memory and runs INSERTs,
 // whose rows AT can record.
 func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, src pgx.CopyFromSource) (n int64, err error) {
+	c.reclaim()
+	defer c.lend()
 	co, name := &c.checkout, table.Sanitize()
 	scope, err := c.enter(ctx, "INSERT INTO "+name)
 	switch {
@@ -33,7 +35,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 		quoted[i] = pgx.Identifier{column}.Sanitize()
 	}
 	list := strings.Join(quoted, ", ")
-	rows, err := encodeRows(ctx, co.conn, "SELECT "+list+" FROM "+name, src)
+	rows, err := c.encodeRows(ctx, "SELECT "+list+" FROM "+name, src)
 	if err != nil {
 		return 0, err
 	}
@@ -54,11 +56,14 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 }
 
 // encodeRows converts each row to texts for the columns of a query. It does so at once, as src may reuse its memory.
-func encodeRows(ctx context.Context, conn *pgx.Conn, query string, src pgx.CopyFromSource) (rows [][]any, err error) {
+func (c *Conn) encodeRows(ctx context.Context, query string, src pgx.CopyFromSource) (rows [][]any, err error) {
+	conn := c.checkout.conn
 	description, err := conn.Prepare(ctx, "", query)
 	if err != nil {
 		return nil, err
 	}
+	c.lend() // src is the application's code
+	defer c.reclaim()
 	for src.Next() {
 		values, err := src.Values()
 		if err != nil {

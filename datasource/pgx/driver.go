@@ -103,7 +103,7 @@ func (co *checkout) Pipeline() pipeline.Pipeline {
 		return nil
 	}
 	p := nativePipeline{pipeline.Pgx{Conn: co.conn}, co}
-	if co.mode != nil || co.pool.tracesQueriesOnly { // a batch cannot be given a mode
+	if co.mode != nil || co.pool.queryTracer != nil { // a batch cannot be given a mode
 		return pipeline.OneByOne{Pipeline: p}
 	}
 	return p

@@ -3,9 +3,9 @@
 // Use [Open] in place of pgxpool.New, and [OpenWithConfig] in place of pgxpool.NewWithConfig. Code that sqlc generates
 // for pgx/v5 accepts the [Pool] and its transactions. Settings, contexts and errors are those of package datasource.
 //
-// Outside of global transactions, calls go to pgx as they are. Inside of one, SendBatch runs its statements one by one,
-// CopyFrom runs as INSERTs, and what AT could not undo fails with datasource.ErrUnsupported: large objects, [Conn.Raw],
-// and a transaction whose Conn method was called.
+// Outside of global transactions, calls go to pgx as they are. Inside of one, CopyFrom runs as INSERTs, and what AT could
+// not undo fails with datasource.ErrUnsupported: large objects, [Conn.Raw], and a transaction that has sent anything on
+// the result of its Conn method.
 package qiaopgx
 
 import (
@@ -53,14 +53,16 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 		cfg.DSN = address(config.ConnConfig)
 	}
 	cfg.Dialect, cfg.MaxConns = datasource.PostgreSQL, 0
+	config.ConnConfig.BuildFrontend = tapped(config.ConnConfig.BuildFrontend)
 	inner, err := pgxpool.NewWithConfig(context.WithoutCancel(ctx), config)
 	if err != nil {
 		return nil, fmt.Errorf("qiaopgx: %w", err)
 	}
 	//lint:ignore SA1019 pgxpool still calls BeforeAcquire
 	p := &Pool{inner: inner, hasAcquireHook: config.PrepareConn != nil || config.BeforeAcquire != nil}
-	_, tracesBatches := config.ConnConfig.Tracer.(pgx.BatchTracer)
-	p.tracesQueriesOnly = config.ConnConfig.Tracer != nil && !tracesBatches
+	if _, tracesBatches := config.ConnConfig.Tracer.(pgx.BatchTracer); !tracesBatches {
+		p.queryTracer = config.ConnConfig.Tracer
+	}
 	wrapped, err := datasource.Wrap(ctx, c, connector{stdlibConnector(config), p}, cfg)
 	if err != nil {
 		inner.Close()

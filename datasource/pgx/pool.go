@@ -24,8 +24,8 @@ type Pool struct {
 	strict   writeChecker // nil under StrictOff
 	// hasAcquireHook means that the search path may differ for each caller.
 	hasAcquireHook bool
-	// tracesQueriesOnly means that the tracer would miss statements that AT pipelines.
-	tracesQueriesOnly bool
+	// queryTracer is the tracer if it would miss statements that AT pipelines.
+	queryTracer pgx.QueryTracer
 }
 
 // Close waits until all connections are released, closes them, and ends phase two in this process.

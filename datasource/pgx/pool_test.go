@@ -210,6 +210,7 @@ func TestDefaultExecModes(t *testing.T) {
 		s := newShop(t, datasource.Config{}, func(c *pgxpool.Config) { c.ConnConfig.DefaultQueryExecMode = mode })
 		s.likePgx(mode.String(), func(ctx context.Context, db querier, see func(...any)) {
 			see(db.Exec(ctx, take, 1))
+			see(sendAll(ctx, 2, take+" AND $2 > 0; -- comment", take+" AND $2 > 1 RETURNING *")(db))
 			see(db.CopyFrom(ctx, pgx.Identifier{"item"}, []string{"name", "stock", "photo"}, pgx.CopyFromRows([][]any{{"d", 1, []byte{0}}})))
 		})
 	}

@@ -43,9 +43,13 @@ type querier interface {
 // shop has the items 1 to 3.
 type shop struct {
 	*testing.T
-	client *client.Client
-	pool   *qiaopgx.Pool
-	plain  *pgxpool.Pool
+	client  *client.Client
+	pool    *qiaopgx.Pool
+	plain   *pgxpool.Pool
+	counted countedCoordinator
+	// tables are compared along with the items, and refill resets them.
+	tables []string
+	refill string
 }
 
 func newShop(t *testing.T, cfg datasource.Config, configure func(*pgxpool.Config)) *shop {
@@ -68,7 +72,8 @@ func newShop(t *testing.T, cfg datasource.Config, configure func(*pgxpool.Config
 	if cfg.LockWait = cmp.Or(cfg.LockWait, patience); configure != nil {
 		configure(config)
 	}
-	s.pool, err = qiaopgx.OpenWithConfig(ctx, s.client.RM(), cfg, config)
+	s.counted.coordinator = s.client.RM().(coordinator)
+	s.pool, err = qiaopgx.OpenWithConfig(ctx, &s.counted, cfg, config)
 	require.NoError(t, err)
 	t.Cleanup(func() {
 		if !t.Failed() {
@@ -93,7 +98,7 @@ func errOf(_ any, err error) error { return err }
 func (s *shop) reset() {
 	s.ok(s.plain.Exec(s.Context(), `DELETE FROM item; SELECT setval('item_id_seq', 1, false);
 		INSERT INTO item (name, price, tags, attrs, code, photo, added)
-		SELECT n, 1.50, '{x,y}', '{"a": 1}', md5(n)::uuid, '', '2020-01-02' FROM unnest('{a,b,c}'::text[]) n`))
+		SELECT n, 1.50, '{x,y}', '{"a": 1}', md5(n)::uuid, '', '2020-01-02' FROM unnest('{a,b,c}'::text[]) n;`+s.refill))
 }
 
 func (s *shop) text(query string) (text string) {
@@ -101,7 +106,13 @@ func (s *shop) text(query string) (text string) {
 	return text
 }
 
-func (s *shop) items() string { return s.text("SELECT array_agg(item ORDER BY id) FROM item") }
+func (s *shop) items() string {
+	all := s.text("SELECT array_agg(item ORDER BY id) FROM item")
+	for _, table := range s.tables {
+		all += s.text("SELECT array_agg(t ORDER BY t) FROM " + table + " t")
+	}
+	return all
+}
 
 func (s *shop) global(work func(context.Context) error) error {
 	return s.client.TM().Run(s.Context(), tm.Options{Name: "test"}, work)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -18,9 +17,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
-
-// abandonWait bounds the BEGIN that Tx.Conn may have to send, as it has no context.
-const abandonWait = 30 * time.Second
 
 var isolationLevels = map[pgx.TxIsoLevel]sql.IsolationLevel{
 	pgx.Serializable: sql.LevelSerializable, pgx.RepeatableRead: sql.LevelRepeatableRead,
@@ -33,6 +29,8 @@ func (c *Conn) Begin(ctx context.Context) (pgx.Tx, error) { return c.BeginTx(ctx
 // BeginTx begins a local transaction, which belongs to the global transaction of ctx or else of its first statement.
 // As in pgx, the end of ctx does not end it. BeginQuery and CommitQuery are refused in a global transaction.
 func (c *Conn) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error) {
+	c.reclaim()
+	defer c.lend()
 	custom := options.BeginQuery != "" || options.CommitQuery != ""
 	switch {
 	case c.checkout.conn == nil:
@@ -118,6 +116,7 @@ func (t *tx) end(ctx context.Context, nested string, outermost func() error) (er
 		return pgx.ErrTxClosed
 	}
 	c := t.conn
+	c.reclaim()
 	if t.ended = true; t.savepoint != "" {
 		_, err = c.Exec(ctx, nested+t.savepoint)
 		return err
@@ -168,6 +167,8 @@ func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDe
 	if t.closed() || co.conn == nil {
 		return nil, pgx.ErrTxClosed
 	}
+	t.conn.reclaim()
+	defer t.conn.lend()
 	if _, err := co.exec.Prepare(ctx, sql); err != nil {
 		return nil, err
 	}
@@ -176,23 +177,6 @@ func (t *tx) Prepare(ctx context.Context, name, sql string) (*pgconn.StatementDe
 		co.session.prepared[name], co.pinned = sql, true
 	}
 	return description, err
-}
-
-// Conn cannot return an error, so in a global transaction it makes the later statements and Commit fail.
-func (t *tx) Conn() *pgx.Conn {
-	conn := t.conn.checkout.conn
-	if conn == nil || t.conn.tx == nil || t.conn.tx.inner != t.inner {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), abandonWait)
-	defer cancel()
-	if t.conn.Raw(ctx, func(*pgx.Conn) error { return nil }) != nil {
-		refusal := sqlparse.Refuse("Tx.Conn, whose work a global rollback would not undo", "use the methods of the pgx.Tx")
-		if t.inner.Abandon(ctx, refusal) != nil {
-			_ = conn.Close(ctx)
-		}
-	}
-	return conn
 }
 
 // LargeObjects sets the only field of the result by reflection, since pgx has no constructor for it.

@@ -2,6 +2,12 @@ package exec
 
 import "context"
 
+// Batcher is a Driver that can send statements of the application in one round trip.
+type Batcher interface {
+	// RunBatch buffers the rows of each command. If one fails, it returns the results of those before it.
+	RunBatch(context.Context, []Command) ([]Result, error)
+}
+
 // ExecuteBatch runs single statements in a protected scope, all or none, and buffers their rows. If one fails, it
 // returns the results of those before it. If the commit fails, it returns none.
 func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (results []Result, err error) {
@@ -16,18 +22,10 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 		return nil, err
 	}
 	defer func() { op.Done(err) }()
-	all := func(t *Tx) error {
-		results = nil
-		for i, r := range batch {
-			c.watch(r.SQL)
-			result, err := c.execute(ctx, scope, r, Buffer)
-			if err != nil {
-				t.fail(err, i > 0)
-				return err
-			}
-			results = append(results, result)
-		}
-		return nil
+	all := func(t *Tx) (err error) {
+		results, err = t.executeBatch(ctx, batch)
+		t.fail(err, len(results) > 0)
+		return err
 	}
 	if c.tx != nil {
 		err = all(c.tx)
@@ -35,4 +33,24 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 		results = nil
 	}
 	return results, err
+}
+
+// executeBatch runs the statements in groups where it can.
+func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Result, _ error) {
+	for len(results) < len(batch) {
+		rest := batch[len(results):]
+		together, oneByOne, err := t.executeGroup(ctx, rest)
+		if results = append(results, together...); err != nil {
+			return results, err
+		}
+		for _, r := range rest[:oneByOne] {
+			t.conn.watch(r.SQL)
+			result, err := t.conn.execute(ctx, t.scope, r, Buffer)
+			if err != nil {
+				return results, err
+			}
+			results = append(results, result)
+		}
+	}
+	return results, nil
 }

@@ -42,8 +42,8 @@ type Tx struct {
 	used bool
 	// readCatalog means that AT may have started its snapshot, for lack of another connection.
 	readCatalog bool
-	// subtransactions counts the savepoints of expectLateRows.
-	subtransactions int
+	// subtransactions counts the savepoints of expectLateRows, and groupSavepoints those of groups.
+	subtransactions, groupSavepoints int
 	// op is what the global commit waits for.
 	op *inflight.Op
 
@@ -168,12 +168,15 @@ func (t *Tx) usable() error {
 	return nil
 }
 
-// Abandon makes the transaction rollback-only. After it has succeeded, the rollback covers whatever is sent on the
-// driver's connection.
-func (t *Tx) Abandon(ctx context.Context, reason error) error {
-	t.rollbackOnly, t.recoverable = reason, false
+// Expose precedes handing the driver's connection out. After it has succeeded, the transaction has begun and will not
+// restart, so its rollback covers whatever is sent there.
+func (t *Tx) Expose(ctx context.Context) error {
+	t.used = true
 	return t.conn.session.flush(ctx)
 }
+
+// Abandon makes the transaction rollback-only.
+func (t *Tx) Abandon(reason error) { t.rollbackOnly, t.recoverable = reason, false }
 
 // fail notes the error of a statement. The transaction can go on only if the statement has changed nothing, and the
 // database has not given the transaction up: what follows would run outside of it.
