@@ -65,11 +65,13 @@ func consume(ctx context.Context, consumer *kgo.Client, box *outbox.Inbox, work 
 	return consumer.CommitUncommittedOffsets(ctx)
 }
 
+// messageID falls back to the position of a record from another producer. That covers redeliveries, but not resends.
 func messageID(r *kgo.Record) string {
 	for _, h := range r.Headers {
-		if h.Key == idHeader {
+		if h.Key == idHeader && len(h.Value) > 0 {
 			return string(h.Value)
 		}
 	}
-	return ""
+	// The time tells the record from one at the same offset of a topic that was deleted and created again.
+	return fmt.Sprintf("%s/%d/%d/%d", r.Topic, r.Partition, r.Offset, r.Timestamp.UnixMilli())
 }

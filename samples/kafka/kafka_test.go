@@ -72,4 +72,13 @@ func TestOnKafka(t *testing.T) {
 	require.Equal(t, map[string][]string{"1": both, "2": both, "3": both, "5": both, "6": both, "7": both}, letters)
 
 	require.ErrorIs(t, sender(kafka)(t.Context(), []outbox.Message{{Topic: "large", Body: make([]byte, 2<<20)}}), outbox.ErrRefused)
+
+	foreign, err := kgo.NewClient(kgo.SeedBrokers(broker), kgo.AllowAutoTopicCreation(), kgo.DefaultProduceTopic("foreign"),
+		kgo.ConsumerGroup("foreign"), kgo.ConsumeTopics("foreign"), kgo.DisableAutoCommit())
+	require.NoError(t, err)
+	defer foreign.Close()
+	require.NoError(t, foreign.ProduceSync(t.Context(), kgo.KeyStringRecord("9", "receipt"), kgo.KeyStringRecord("9", "reminder")).FirstErr())
+	letters, err = writeLetters(t.Context(), foreign, t.TempDir(), 2)
+	require.NoError(t, err)
+	require.Equal(t, map[string][]string{"9": both}, letters, "records without a message-id")
 }
