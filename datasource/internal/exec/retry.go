@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/rm"
 )
 
 // maxReplans bounds how often one statement is planned again while migrations keep changing its tables.
@@ -19,6 +20,7 @@ const maxReplans = 5
 //   - A schema check has found a migration: it is planned again.
 //   - A stale cache could explain its failure, or its refusal: the tables are read again, and it gets one more attempt.
 //   - It is the first statement, and its rows turn out to be taken: it queues for them without holding any lock.
+//   - It is the first statement, ran beside its reservation, and may have missed a rollback.
 //   - It is the first statement, and has lost a conflict in the database, as it may when it runs before its turn.
 //   - It is the first statement, and a row has begun to match after its before image.
 //
@@ -52,6 +54,8 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		case errors.Is(err, errSchemaChanged):
 			replans++
 			again = replans <= maxReplans
+		case errors.Is(err, errRanEarly):
+			again = true
 		case s.lateRows && t.restartable() && errors.Is(err, ErrRowsMoved) && rematches < maxRematches:
 			rematches++
 			again = true
@@ -72,6 +76,9 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		}
 		if t.rollbackOnly != nil || taken != nil {
 			if err := t.restart(wait); err != nil {
+				if taken != nil && ctx.Err() != nil && !errors.Is(err, rm.ErrLockConflict) {
+					err = errors.Join(taken.error, ctx.Err()) // the rows are to blame, not the coordinator
+				}
 				return Result{}, err
 			}
 		}

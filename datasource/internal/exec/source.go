@@ -46,10 +46,11 @@ type Source struct {
 	// Watch sees the waits of the application's connections.
 	Watch *poolwatch.Watch
 
-	functions   functionCache
-	held        heldRows
-	hold        schemaHold
-	countsFound atomic.Pointer[bool]
+	functions    functionCache
+	held         heldRows
+	hold         schemaHold
+	speculations speculations
+	countsFound  atomic.Pointer[bool]
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
 	exclusiveUntil atomic.Int64
 	// passersUntil is the one that notePassed has set.

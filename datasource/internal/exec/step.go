@@ -32,6 +32,8 @@ type step struct {
 	changed bool
 	// expectsMiss means that it is a threshold update that has reserved its rows only in shared mode.
 	expectsMiss bool
+	// unreserved names the rows that it reserves while it runs.
+	unreserved lockKey
 	// lockedByRead names the rows of a locking read.
 	lockedByRead lockKey
 	// written is what the server has counted for it, if countsWrites.
@@ -88,11 +90,12 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 	if err := s.tx.locker.queueBefore(ctx, s); err != nil {
 		return result, err
 	}
-	if s.journal.recent = nil; writes && !s.LocksOnly {
-		if result, err = guardTriggers(ctx, s); err == nil {
-			err = s.tx.guard.check(ctx, s.tx.conn)
-		}
-	} else {
+	switch s.journal.recent = nil; {
+	case s.unreserved.text != "":
+		result, err = s.tx.locker.speculate(ctx, s, s.unreserved, guardedWrite)
+	case writes && !s.LocksOnly:
+		result, err = guardedWrite(ctx, s)
+	default:
 		result, err = s.runStrategy(ctx)
 	}
 	if err == nil && s.expectsMiss {
@@ -103,6 +106,15 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 		if err = s.tx.locker.tryReserve(ctx, keys); err == nil {
 			err = s.tx.locker.confirmTurn(ctx, keys)
 		}
+	}
+	return result, err
+}
+
+// guardedWrite runs the strategy of a write, with the checks for triggers and for unknown foreign keys.
+func guardedWrite(ctx context.Context, s *step) (Result, error) {
+	result, err := guardTriggers(ctx, s)
+	if err == nil {
+		err = s.tx.guard.check(ctx, s.tx.conn)
 	}
 	return result, err
 }

@@ -46,13 +46,22 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 	if keys.text == "" || l.reserved[keys] {
 		return nil
 	}
-	err := l.source.Optional.Reserver.ReserveLocks(ctx, rm.Reservation{
+	err := l.source.Optional.Reserver.ReserveLocks(ctx, l.reservation(keys, wait))
+	if !errors.Is(err, rm.ErrLockConflict) || ctx.Err() != nil { // after a conflict the coordinator keeps nothing
+		l.noteReservation(keys, err)
+	}
+	return err
+}
+
+func (l *locker) reservation(keys lockKey, wait time.Duration) rm.Reservation {
+	return rm.Reservation{
 		XID: l.queuesAs(), ResourceID: l.source.ResourceID, LockKey: keys.text, Shared: keys.shared, Groups: keys.groups,
 		Holder: l.holder(), Wait: wait, HoldsLocks: !l.canLetGo(),
-	})
-	if errors.Is(err, rm.ErrLockConflict) && ctx.Err() == nil {
-		return err // the coordinator keeps nothing
 	}
+}
+
+// noteReservation records a request that must be released, and that was granted unless it failed with err.
+func (l *locker) noteReservation(keys lockKey, err error) {
 	if l.reserved == nil {
 		l.reserved = map[lockKey]bool{}
 	}
@@ -60,7 +69,6 @@ func (l *locker) reserve(ctx context.Context, keys lockKey, wait time.Duration) 
 		l.grants = append(l.grants, grant{l.key, keys, len(l.tx.journal.savepoints)})
 		l.source.Watch.Hold(l.tx.scope.XID, keys.text)
 	}
-	return err
 }
 
 // queue waits for the turn. If that does not come, the statement runs all the same, and the registration decides: the
@@ -90,7 +98,7 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 }
 
 // queueBefore gets the turn for the rows of a statement before it locks them. An implicit transaction, and a first
-// statement whose keys are unknown, run at once and reserve their rows afterwards.
+// statement whose keys are unknown, run at once and reserve their rows afterwards. Others may speculate.
 func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 	if !l.queues || l.tx.implicit || !s.touchesRows() || !s.caps.RowLocks || lockClauseHas(s.Statement, "SKIP") {
 		return nil
@@ -101,7 +109,12 @@ func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 		return err
 	}
 	if l.canLetGo() {
-		return l.tryReserve(ctx, s.lockKey(&locks))
+		keys := s.lockKey(&locks)
+		if l.maySpeculate(s, keys) {
+			s.unreserved = keys
+			return nil
+		}
+		return l.tryReserve(ctx, keys)
 	}
 	if locks.Empty() || len(s.Conflicts) > len(s.Statement.Rows) { // an upsert may meet rows by other unique indexes
 		if err := peek(ctx, s, &locks); err != nil {
@@ -120,6 +133,7 @@ func (l *locker) tryReserve(ctx context.Context, keys lockKey) error {
 	}
 	err := l.reserve(ctx, keys, 0)
 	if errors.Is(err, rm.ErrLockConflict) {
+		l.source.speculations.avoid(keys)
 		return &takenRows{err, l.tx.scope.XID, keys}
 	}
 	l.queues = err == nil
