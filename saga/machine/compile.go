@@ -22,7 +22,8 @@ type state struct {
 	*statelang.State
 	input     []value
 	output    []output
-	status    []rule
+	status    []rule // in the order in which they are tried
+	written   []rule // the same, in the order of the text
 	arms      []arm
 	items     value
 	condition *expression.Expression
@@ -79,7 +80,10 @@ func (c *compiler) state(s *statelang.State) *state {
 		compiled.output = append(compiled.output, output{a.Name, c.value(s.Path+".Output."+a.Name, a.Value)})
 	}
 	for _, r := range s.Status {
-		compiled.status = append(compiled.status, rule{c.expression(s.Path+".Status["+strconv.Quote(r.Expression)+"]", r.Expression), Status(r.Status)})
+		compiled.written = append(compiled.written, rule{c.expression(s.Path+".Status["+strconv.Quote(r.Expression)+"]", r.Expression), Status(r.Status)})
+	}
+	for _, i := range s.StatusOrder() {
+		compiled.status = append(compiled.status, compiled.written[i])
 	}
 	for i, b := range s.Choices {
 		if b.Expression == "" { // the designer saves them; they never hold

@@ -34,9 +34,6 @@ type Failure struct {
 	Expired bool
 }
 
-// Names that stand for any error, as in Java.
-var anyError = []string{"java.lang.Throwable", "java.lang.Exception"}
-
 // Error is the class and the message.
 func (f *Failure) Error() string {
 	if f.Class == "" {
@@ -48,7 +45,7 @@ func (f *Failure) Error() string {
 // Matches reports whether the error goes by a name.
 func (f *Failure) Matches(name string) bool {
 	name = strings.TrimSpace(name)
-	return name == f.Class || slices.Contains(f.Also, name) || slices.Contains(anyError, name)
+	return name == f.Class || slices.Contains(f.Also, name) || statelang.IsAnyError(name)
 }
 
 // CaughtBy returns the state to which the Catch of a state leads the error, or "".

@@ -79,12 +79,18 @@ func (s *state) resolvedManually(r *Row) bool {
 	if r.Failure == nil || r.Status != Succeeded && r.Status != Skipped {
 		return false
 	}
-	for _, rule := range s.status {
+	// Java's engine and earlier releases, which may have written the row, go by the written order.
+	return !explains(s.status, r) && !explains(s.written, r)
+}
+
+// explains reports whether the first rule that holds for a run gives the status that it has.
+func explains(rules []rule, r *Row) bool {
+	for _, rule := range rules {
 		if holds, err := rule.holds(r); err == nil && holds {
-			return rule.status != r.Status
+			return rule.status == r.Status
 		}
 	}
-	return true
+	return false
 }
 
 // skipRun marks a run as skipped, in the log too.

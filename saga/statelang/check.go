@@ -13,6 +13,8 @@ func (p *parser) check(m *Machine) {
 	}
 	for _, name := range m.Order {
 		s := m.States[name]
+		p.checkStatus(m, s)
+		p.checkLists(m, s)
 		for _, r := range s.Successors() {
 			if m.States[r.State] == nil {
 				p.add(m, &p.problems, r.Path, "there is no state %q%s", r.State, suggest(m, r.State))

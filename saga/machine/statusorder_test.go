@@ -1,0 +1,65 @@
+package machine
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/saga/statelang"
+)
+
+func stateWithStatus(t *testing.T, rules ...string) *state {
+	m, err := statelang.Parse([]byte("\ufeff{\r\n" + `"Name": "m", "StartState": "A", "States": {"A": {"Type": "ServiceTask", "Status": {` +
+		strings.Join(rules, ",\r\n") + `}}}}`))
+	require.NoError(t, err)
+	p, err := Compile(m)
+	require.NoError(t, err)
+	return p.states["A"]
+}
+
+func statusOfRun(t *testing.T, s *state, r Row) Status {
+	r.Status = Running
+	require.Nil(t, new(Execution).decideTask(&task{state: s, row: &r}))
+	return r.Status
+}
+
+func TestStatusInEveryOrder(t *testing.T) {
+	for _, success := range []string{"true", "$.true", "1 == 1", "#root != false"} {
+		rules := []string{`"#root == false": "FA"`, `"$Exception{NoMoney}": "FA"`, `"$Exception{java.lang.Throwable}": "UN"`, `"` + success + `": "SU"`}
+		var permute func(from int)
+		permute = func(from int) {
+			for i := from; i < len(rules); i++ {
+				rules[from], rules[i] = rules[i], rules[from]
+				permute(from + 1)
+				rules[from], rules[i] = rules[i], rules[from]
+			}
+			s := stateWithStatus(t, rules...)
+			require.Equal(t, Succeeded, statusOfRun(t, s, Row{Output: true}), rules)
+			require.Equal(t, Failed, statusOfRun(t, s, Row{Output: false}), rules)
+			require.Equal(t, Failed, statusOfRun(t, s, Row{Failure: &Failure{Class: "NoMoney"}}), rules)
+			require.Equal(t, Unknown, statusOfRun(t, s, Row{Failure: &Failure{Class: "Timeout"}}), rules)
+		}
+		permute(0)
+	}
+}
+
+func TestStatusKeepsAnOrderThatMayBeMeant(t *testing.T) {
+	failure := &Failure{Class: "A", Also: []string{"B"}}
+	for want, rules := range map[Status]string{
+		Failed:    `"#root == null": "FA", "$Exception{java.lang.Throwable}": "UN"`,
+		Unknown:   `"$Exception{B}": "UN", "$Exception{A}": "FA"`,
+		Succeeded: `"$Exception{java.lang.Throwable}": "SU", "true": "FA"`,
+	} {
+		assert.Equal(t, want, statusOfRun(t, stateWithStatus(t, rules), Row{Failure: failure}), rules)
+	}
+	assert.Equal(t, Succeeded, statusOfRun(t, stateWithStatus(t, `"true": "SU", "#root.ok": "SU"`), Row{}))
+}
+
+// Recovery would skip the state's Catch, and go on as if the call had succeeded.
+func TestStatusByTheWrittenOrderIsNotAnOperators(t *testing.T) {
+	s := stateWithStatus(t, `"true": "SU", "$Exception{NoMoney}": "FA"`)
+	assert.False(t, s.resolvedManually(&Row{Status: Succeeded, Failure: &Failure{Class: "NoMoney"}}))
+	assert.True(t, s.resolvedManually(&Row{Status: Skipped, Failure: &Failure{Class: "NoMoney"}}))
+}
