@@ -108,6 +108,7 @@ Exit codes: 0 done, 1 failed, 2 the command line is wrong.`,
 		newChildCommand(),
 		newShopCommand(),
 	)
+	widenDurations(root)
 	root.SetHelpCommand(newHelpCommand())
 	return root
 }

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"time"
 
 	"github.com/modelcontextprotocol/go-sdk/mcp"
 	"github.com/spf13/cobra"
 
 	"github.com/qiao-tx/qiao/internal/build"
+	"github.com/qiao-tx/qiao/internal/duration"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -135,8 +135,8 @@ func (q *transactionsAsked) ask(ctx context.Context, c *operator.Client) (any, e
 		Key: q.Key, Search: q.Search, Stuck: q.Stuck, Limit: q.Limit, Cursor: q.Cursor,
 	}
 	if q.OlderThan != "" {
-		var err error
-		if f.OlderThan, err = time.ParseDuration(q.OlderThan); err != nil {
+		var ok bool
+		if f.OlderThan, ok = duration.Parse(q.OlderThan); !ok {
 			return nil, fmt.Errorf("olderThan: %q is no duration such as 90s or 1h30m", q.OlderThan)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/qiao-tx/qiao/internal/duration"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -80,12 +81,12 @@ const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or 
 // timeSetter returns a function that parses one of timeForms into at.
 func timeSetter(at *time.Time) func(string) error {
 	return func(text string) (err error) {
-		if age, err := time.ParseDuration(text); err == nil && age >= 0 {
-			*at = time.Now().Add(-age)
-			return nil
-		}
 		if days, err := strconv.ParseUint(strings.TrimSuffix(text, "d"), 10, 16); err == nil && strings.HasSuffix(text, "d") {
 			*at = time.Now().AddDate(0, 0, -int(days))
+			return nil
+		}
+		if age, ok := duration.Parse(text); ok && age >= 0 {
+			*at = time.Now().Add(-age)
 			return nil
 		}
 		for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", time.DateOnly} {

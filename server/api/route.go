@@ -2,10 +2,7 @@ package api
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -14,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/duration"
 	"github.com/qiao-tx/qiao/server/accounts"
 	"github.com/qiao-tx/qiao/server/coordinator"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -98,7 +96,7 @@ func (q *request) number(name string, otherwise int) int {
 func (q *request) yes(name string) bool { return q.values.Get(name) == "true" }
 
 func (q *request) period(name string) time.Duration {
-	d, _ := time.ParseDuration(q.values.Get(name)) // which was checked
+	d, _ := duration.Parse(q.values.Get(name)) // which was checked
 	return d
 }
 
@@ -116,9 +114,7 @@ func (r *route) read(w http.ResponseWriter, h *http.Request) (*request, error) {
 	}
 	if r.body != nil {
 		q.body = reflect.New(reflect.TypeOf(r.body)).Interface()
-		if !r.optionalBody || h.ContentLength != 0 {
-			return q, readBody(w, h, q.body)
-		}
+		return q, r.readBody(w, h, q.body)
 	}
 	return q, nil
 }
@@ -157,36 +153,9 @@ func (r *route) check(name string, all []string) error {
 			return bad("give true or false", fmt.Sprintf("%s=%.80q is neither", name, value))
 		}
 	case period:
-		if d, err := time.ParseDuration(value); err != nil || d < 0 {
+		if d, ok := duration.Parse(value); !ok || d < 0 {
 			return bad("give a duration such as 90s or 1h30m", fmt.Sprintf("%s=%.80q is not valid", name, value))
 		}
-	}
-	return nil
-}
-
-// readBody reads a request's JSON.
-func readBody(w http.ResponseWriter, h *http.Request, into any) error {
-	if !isJSON(h) {
-		return &failure{http.StatusUnsupportedMediaType, operator.Error{
-			Code: operator.CodeBadRequest, Message: "the request does not say that its body is JSON", Remedy: "send the header Content-Type: application/json",
-		}}
-	}
-	d := json.NewDecoder(http.MaxBytesReader(w, h.Body, maxBody))
-	d.DisallowUnknownFields()
-	err := d.Decode(into)
-	if err == nil {
-		if _, more := d.Token(); more != io.EOF {
-			err = errors.New("something follows the JSON object")
-		}
-	}
-	var long *http.MaxBytesError
-	if errors.As(err, &long) {
-		return &failure{http.StatusRequestEntityTooLarge, operator.Error{
-			Code: operator.CodeBadRequest, Message: fmt.Sprintf("the request's body has more than %d bytes", long.Limit), Remedy: "shorten its texts",
-		}}
-	}
-	if err != nil {
-		return bad("see "+Prefix+"openapi.json for its form", "the request's body cannot be read: "+err.Error())
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func (a *Accounts) settings() []Setting {
 		{"accounts.recover", "leave a token for one more administrator although there are accounts: for when nobody can log in any more", yesNo(&a.Recover), nil},
 		{"accounts.session-idle", "how long a person stays logged in without doing anything", period(&a.SessionIdle), nil},
 		{"accounts.session-longest", "how long a person stays logged in at most", period(&a.SessionLongest), nil},
-		{"accounts.protect", "comma-separated paths that need an access token once there are accounts: some of " + strings.Join(Monitoring, ", "), text(&a.Protect), nil},
+		{"accounts.protect", "comma-separated paths that need an access token once there are accounts: some of " + strings.Join(Monitoring, ", "), list(&a.Protect), nil},
 	}
 }
 

@@ -23,7 +23,7 @@ type Eureka struct {
 
 func (e *Eureka) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.eureka.service-url", "peers of Eureka, comma-separated, each as http://host:8761/eureka", text(&e.ServiceURL), nil},
+		{"registry.eureka.service-url", "peers of Eureka, comma-separated, each as http://host:8761/eureka", list(&e.ServiceURL), nil},
 		{"registry.eureka.application", "name of the Seata cluster to register in, which is that of the application in Eureka", text(&e.Application), nil},
 		{"registry.eureka.username", "user, if Eureka requires basic authentication", text(&e.Username), nil},
 		{"registry.eureka.password-file", "file with the Eureka user's password", text(&e.PasswordFile), nil},

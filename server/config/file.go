@@ -15,10 +15,12 @@ import (
 	"github.com/qiao-tx/qiao/internal/textfile"
 )
 
-// fileEntry is one scalar of the file with the path of keys that leads to it.
+// fileEntry is one scalar or list of the file with the path of keys that leads to it.
 type fileEntry struct {
 	key, value string
 	line       int
+	// items is not nil for a list.
+	items []string
 }
 
 // maxDepth bounds the nesting of a configuration file; ours has two levels,
@@ -70,7 +72,7 @@ func (l *Loaded) applyFile(path string, content []byte, settings []Setting) erro
 		}
 		seen[target.setting] = e.line
 		l.origin[target.setting] = path + ":" + strconv.Itoa(e.line)
-		if err := target.value.Set(e.value); err != nil {
+		if err := e.assign(target.value); err != nil {
 			fail(e, "%s: %w", e.key, err)
 		}
 	}
@@ -113,7 +115,7 @@ func parseFile(content []byte) ([]fileEntry, error) {
 	return flatten(nil, "", document.Content[0], 0)
 }
 
-// flatten appends the scalars under node, whose keys begin with prefix.
+// flatten appends the values under node, whose keys begin with prefix.
 func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]fileEntry, error) {
 	switch {
 	case depth > maxDepth:
@@ -125,6 +127,9 @@ func flatten(entries []fileEntry, prefix string, node *yaml.Node, depth int) ([]
 		return append(entries, fileEntry{key: prefix, value: node.Value, line: node.Line}), nil
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
 		return entries, nil
+	case node.Kind == yaml.SequenceNode && prefix != "":
+		e, err := listEntry(prefix, node)
+		return append(entries, e), err
 	case node.Kind != yaml.MappingNode:
 		return nil, fmt.Errorf("line %d: want \"key: value\", which lists, aliases and bare values are not", node.Line)
 	}

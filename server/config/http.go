@@ -23,7 +23,7 @@ type HTTP struct {
 func (h *HTTP) settings() []Setting {
 	return []Setting{
 		{"http.allow", "comma-separated prefixes of the URLs that the server may call for branches, such as http://stock:8080/tcc/; " +
-			"empty turns transactions over HTTP off (docs/http.md)", text(&h.Allow), nil},
+			"empty turns transactions over HTTP off (docs/http.md)", list(&h.Allow), nil},
 		{"http.secret-file", "file with the secrets that sign these calls, one in each line", text(&h.SecretFile), nil},
 		{"http.ca-file", "authorities, in PEM, by which the certificates of https participants are checked; default: the system's", text(&h.CAFile), nil},
 		{"http.cert-file", "certificate to present to https participants, in PEM", text(&h.CertFile), nil},

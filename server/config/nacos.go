@@ -20,9 +20,9 @@ type Nacos struct {
 
 func (n *Nacos) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.nacos.server-addr", "servers of Nacos, from 2.0 on, comma-separated, each host:port of its HTTP API; the port above by 1000 is used, too", text(&n.ServerAddr), nil},
+		{"registry.nacos.server-addr", "servers of Nacos, from 2.0 on, comma-separated, each host:port of its HTTP API; the port above by 1000 is used, too", list(&n.ServerAddr), nil},
 		{"registry.nacos.namespace", "id of the namespace in Nacos", text(&n.Namespace), nil},
-		{"registry.nacos.group", "group of the service in Nacos, or several, comma-separated", text(&n.Group), nil},
+		{"registry.nacos.group", "group of the service in Nacos, or several, comma-separated", list(&n.Group), nil},
 		{"registry.nacos.application", "name of the service in Nacos", text(&n.Application), nil},
 		{"registry.nacos.cluster", "name of the Seata cluster to register in", text(&n.Cluster), nil},
 		{"registry.nacos.username", "Nacos user, if Nacos requires authentication", text(&n.Username), nil},

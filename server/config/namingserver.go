@@ -24,7 +24,7 @@ func (c *Config) namingServerSettings() []Setting {
 	return slices.Concat([]Setting{
 		{"registry.namingserver.namespace", "namespace in Seata's naming server, in which /vgroup/v1/addVGroup maps transaction groups to a cluster", text(&c.Namespace), later("namespace")},
 		{"registry.namingserver.cluster", "name of the Seata cluster to register in at the naming server, and to which /vgroup/v1/addVGroup maps transaction groups", text(&c.NamingCluster), later("cluster")},
-		{"registry.namingserver.server-addr", "Seata's naming servers (registry.type seata), comma-separated, each host:port", text(&n.ServerAddr), later("server-addr")},
+		{"registry.namingserver.server-addr", "Seata's naming servers (registry.type seata), comma-separated, each host:port", list(&n.ServerAddr), later("server-addr")},
 		{"registry.namingserver.username", "user of the naming servers, if they require authentication", text(&n.Username), later("username")},
 		{"registry.namingserver.password-file", "file with that user's password", text(&n.PasswordFile), nil},
 		{"registry.namingserver.heartbeat-period", "how often the server repeats to the naming servers that it is there", period(&n.Heartbeat), later("heartbeat-period")},

@@ -59,7 +59,7 @@ func (c *Config) registrySettings() []Setting {
 		{"registry.leave-wait", "how long a stopping server keeps serving after it has left the registry, so that clients can switch to others", period(&c.RegistryLeaveWait),
 			[]seataKey{{"transport.shutdown.wait", secondsOf(&c.RegistryLeaveWait)}}},
 	}, c.namingServerSettings(), []Setting{
-		{"registry.etcd3.server-addr", "endpoints of etcd, comma-separated, each http://host:port or https://host:port", text(&c.Etcd.ServerAddr), nil},
+		{"registry.etcd3.server-addr", "endpoints of etcd, comma-separated, each http://host:port or https://host:port", list(&c.Etcd.ServerAddr), nil},
 		{"registry.etcd3.cluster", "name of the Seata cluster to register in", text(&c.Etcd.Cluster), nil},
 		{"registry.etcd3.username", "etcd user, if etcd requires authentication", text(&c.Etcd.Username), nil},
 		{"registry.etcd3.password-file", "file with the etcd user's password", text(&c.Etcd.PasswordFile), nil},
@@ -67,7 +67,7 @@ func (c *Config) registrySettings() []Setting {
 		{"registry.etcd3.cert-file", "client certificate for etcd, in PEM", text(&c.Etcd.CertFile), nil},
 		{"registry.etcd3.key-file", "private key of the client certificate, in PEM", text(&c.Etcd.KeyFile), nil},
 		{"registry.etcd3.lease-ttl", "how long a server stays registered after it has died, in whole seconds", period(&c.Etcd.LeaseTTL), nil},
-		{"registry.zk.server-addr", "servers of ZooKeeper, comma-separated, each host:port; a root path may follow the last", text(&zk.ServerAddr), nil},
+		{"registry.zk.server-addr", "servers of ZooKeeper, comma-separated, each host:port; a root path may follow the last", list(&zk.ServerAddr), nil},
 		{"registry.zk.cluster", "name of the Seata cluster to register in", text(&zk.Cluster), nil},
 		{"registry.zk.username", "user for ZooKeeper's scheme digest", text(&zk.Username), nil},
 		{"registry.zk.password-file", "file with that user's password", text(&zk.PasswordFile), nil},

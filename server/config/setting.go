@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/duration"
 )
 
 // Value is the text form of one field. It is what the pflag package wants of a
@@ -65,13 +67,13 @@ func Settings(c *Config) []Setting {
 		{"tls.key-file", "the private key of tls.cert-file, in PEM", text(&c.TLS.KeyFile), nil},
 		{"tls.ca-file", "authorities, in PEM, by which the certificates of clients and other nodes are checked", text(&c.TLS.CAFile), nil},
 		{"tls.client-certificates", "refuse clients that speak TLS without a certificate of tls.ca-file", yesNo(&c.TLS.ClientCertificates), nil},
-		{"tls.plain-from", "comma-separated addresses and networks whose clients may use Seata's protocol without TLS, as Java's must", text(&c.TLS.PlainFrom), nil},
+		{"tls.plain-from", "comma-separated addresses and networks whose clients may use Seata's protocol without TLS, as Java's must", list(&c.TLS.PlainFrom), nil},
 		{"credentials-file", "the applications that may register, and their tokens, certificates and keys; without it, whoever can connect may (docs/security.md)", text(&c.CredentialsFile), nil},
 		{"advertise", "host or host:port at which clients reach this server, written into XIDs; default: the listening host, or a network card's address", text(&c.Advertise), nil},
 		{"port-file", "file to write the actual listening address to", text(&c.PortFile), nil},
 		{"data", "directory of the embedded log and of the server's identity", text(&c.Data), seata("store.file.dir")},
 		{"disk-reserve-mib", "free disk space, in MiB, below which new transactions and branches are refused; 0 disables the check", number(&c.DiskReserveMiB), nil},
-		{"cluster.nodes", "the nodes with which a cluster begins, as comma-separated name=host:port, this one among them; qiao cluster changes them later; empty for a single server", text(&c.Cluster.Nodes), nil},
+		{"cluster.nodes", "the nodes with which a cluster begins, as comma-separated name=host:port, this one among them; qiao cluster changes them later; empty for a single server", list(&c.Cluster.Nodes), nil},
 		{"cluster.node", "name of this server's node in cluster.nodes; default: the node whose address belongs to this machine", text(&c.Cluster.Node), nil},
 		{"cluster.name", "name of the cluster; nodes of different clusters refuse each other", text(&c.Cluster.Name), nil},
 		{"cluster.election-timeout", "how long a node must have heard nothing from the leader before it asks for votes; the same on each node", period(&c.Cluster.ElectionTimeout), nil},
@@ -160,7 +162,7 @@ func (v intValue) Type() string   { return "int" }
 
 type durationValue struct{ p *time.Duration }
 
-// period takes "1m30s", or a bare number of milliseconds as Seata writes it.
+// period takes "1m30s" and "30d", or a bare number of milliseconds as Seata writes it.
 func period(p *time.Duration) Value { return durationValue{p} }
 
 func (v durationValue) Set(s string) error {
@@ -173,9 +175,9 @@ func (v durationValue) Set(s string) error {
 		*v.p = time.Duration(millis) * time.Millisecond
 		return nil
 	}
-	d, err := time.ParseDuration(s)
-	if err != nil {
-		return fmt.Errorf("%q is neither a duration such as 1m30s nor a number of milliseconds", s)
+	d, ok := duration.Parse(s)
+	if !ok {
+		return fmt.Errorf("%q is neither a duration such as 1m30s or 30d nor a number of milliseconds", s)
 	}
 	*v.p = d
 	return nil

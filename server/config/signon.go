@@ -32,12 +32,12 @@ func (s *SignOn) settings() []Setting {
 		{"sign-on.client-id", "this server's client id at the provider", text(&s.ClientID), nil},
 		{"sign-on.client-secret-file", "file with the client's secret; empty for a public client", text(&s.ClientSecretFile), nil},
 		{"sign-on.url", "address at which browsers reach the console; the provider must allow /api/v2/session/signed-on below it as a redirect URI", text(&s.URL), nil},
-		{"sign-on.scopes", "comma-separated scopes to ask the provider for", text(&s.Scopes), nil},
+		{"sign-on.scopes", "comma-separated scopes to ask the provider for", list(&s.Scopes), nil},
 		{"sign-on.name-claim", "claim with a person's name", text(&s.NameClaim), nil},
 		{"sign-on.role-claim", "claim, a text or a list, that gives people their roles; a.b is the claim b within a", text(&s.RoleClaim), nil},
-		{"sign-on.read", gives + "read; * for everybody whom the provider knows", text(&s.Read), nil},
-		{"sign-on.operate", gives + "operate", text(&s.Operate), nil},
-		{"sign-on.administer", gives + "administer", text(&s.Administer), nil},
+		{"sign-on.read", gives + "read; * for everybody whom the provider knows", list(&s.Read), nil},
+		{"sign-on.operate", gives + "operate", list(&s.Operate), nil},
+		{"sign-on.administer", gives + "administer", list(&s.Administer), nil},
 	}
 }
 

@@ -1,0 +1,161 @@
+package api
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"mime"
+	"net/http"
+	"reflect"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding"
+	"golang.org/x/text/encoding/charmap"
+	"golang.org/x/text/encoding/htmlindex"
+
+	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/internal/textfile"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// readBody reads a request's JSON into a struct. Its errors quote no value, as that may be a secret.
+func (r *route) readBody(w http.ResponseWriter, h *http.Request, into any) error {
+	data, err := io.ReadAll(http.MaxBytesReader(w, h.Body, maxBody))
+	if errors.As(err, new(*http.MaxBytesError)) {
+		return &failure{http.StatusRequestEntityTooLarge, operator.Error{
+			Code: operator.CodeBadRequest, Message: fmt.Sprintf("the request's body has more than %d bytes", maxBody), Remedy: "shorten its texts",
+		}}
+	} else if err != nil {
+		return bad("check its Content-Length, and send it again", "the request's body did not arrive in full")
+	}
+	_, parameters, _ := mime.ParseMediaType(h.Header.Get("Content-Type"))
+	body, err := toUTF8(data, parameters["charset"])
+	switch {
+	case r.optionalBody && err == nil && len(bytes.TrimSpace(body)) == 0:
+		return nil
+	case !isJSON(h):
+		return &failure{http.StatusUnsupportedMediaType, operator.Error{
+			Code: operator.CodeBadRequest, Message: "the request does not say that its body is JSON", Remedy: "send the header Content-Type: application/json",
+		}}
+	case err != nil && r.optionalBody: // a damaged character in its cause must not prevent a rollback
+		body = data
+	case err != nil:
+		return bad("send it uncompressed in UTF-8, or name its encoding, as in Content-Type: application/json; charset=GBK", err.Error())
+	}
+	if err := decodeObject(body, into); err != nil {
+		return bad("see "+Prefix+"openapi.json for its form", "the request's body cannot be read: "+err.Error())
+	}
+	return nil
+}
+
+// toUTF8 decodes a body. The encodings of Unicode are recognized by their bytes, and all others by the declared charset.
+func toUTF8(data []byte, charset string) ([]byte, error) {
+	detected, err := textfile.Decode(data)
+	if declared := codePage(charset); declared != nil && (err != nil || !mislabelled(data, detected, declared)) {
+		if body, err := declared.NewDecoder().Bytes(data); err == nil && !bytes.ContainsRune(body, utf8.RuneError) {
+			return body, nil
+		}
+	}
+	switch {
+	case err == nil:
+		return detected, nil
+	case charset != "":
+		return nil, fmt.Errorf("the request's body cannot be read in the charset %.40q that it declares", charset)
+	}
+	return nil, errors.New("the request's body is not UTF-8, and declares no charset")
+}
+
+// codePage returns nil if a charset is unknown, or one of Unicode.
+func codePage(charset string) encoding.Encoding {
+	e, err := htmlindex.Get(charset)
+	if err != nil {
+		return nil
+	}
+	if name, _ := htmlindex.Name(e); strings.HasPrefix(name, "utf-") {
+		return nil
+	}
+	return e
+}
+
+// mislabelled reports whether a body that is valid Unicode is meant so, although it declares a code page. Some HTTP
+// clients declare their platform's whatever they send. Only code pages such as GBK form valid UTF-8 by chance, and then
+// nearly always in pairs of bytes.
+func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
+	_, singleBytes := declared.(*charmap.Charmap)
+	return singleBytes || !bytes.Equal(data, detected) || bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
+}
+
+// decodeObject decodes each member by itself, so that errors can name it, and a json.RawMessage keeps its bytes.
+func decodeObject(body []byte, into any) error {
+	if err := checkSyntax(body); err != nil {
+		return err
+	}
+	d := json.NewDecoder(bytes.NewReader(body))
+	d.UseNumber()
+	if first, _ := d.Token(); first != nil && first != json.Delim('{') {
+		return errors.New("it must be a JSON object, {…}")
+	}
+	for d.More() {
+		key, _ := d.Token() // the syntax was checked
+		var value json.RawMessage
+		_ = d.Decode(&value)
+		if err := decodeMember(key.(string), value, into); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func checkSyntax(body []byte) error {
+	var syntax *json.SyntaxError
+	if !errors.As(json.Unmarshal(body, new(json.RawMessage)), &syntax) {
+		return nil
+	}
+	switch err := json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)); {
+	case errors.Is(err, io.EOF):
+		return errors.New("it is empty")
+	case errors.Is(err, io.ErrUnexpectedEOF):
+		return errors.New("it ends before its JSON is complete")
+	}
+	lines := bytes.Split(body[:max(syntax.Offset-1, 0)], []byte("\n"))
+	return fmt.Errorf("it is not valid JSON at line %d, column %d: check the double quotes and commas there",
+		len(lines), utf8.RuneCount(lines[len(lines)-1])+1)
+}
+
+func decodeMember(key string, value []byte, into any) error {
+	var names []string
+	for field, target := range reflect.ValueOf(into).Elem().Fields() {
+		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if names = append(names, name); !strings.EqualFold(name, key) {
+			continue
+		}
+		if json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, value), into) == nil {
+			return nil
+		}
+		if strings.Contains(options, "string") { // as a number, JavaScript may have rounded it to another id
+			return fmt.Errorf(`%s must be an id in quotes, such as "123"`, name)
+		}
+		// 30000.0, 3e4 and "30000" are whole numbers, too.
+		if (target.CanInt() || target.CanUint()) && exactjson.Unmarshal(value, target.Addr().Interface()) == nil {
+			return nil
+		}
+		return fmt.Errorf("%s must be %s", name, jsonType(field.Type))
+	}
+	return fmt.Errorf("there is no field %.80q, only %s", key, strings.Join(names, ", "))
+}
+
+// jsonType says what the value of a field must be.
+func jsonType(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.String:
+		return "a string"
+	case reflect.Int, reflect.Int64, reflect.Uint64:
+		return "a whole number from 0, of at most 18 digits"
+	case reflect.Map:
+		return "an object in which each value is " + jsonType(t.Elem())
+	}
+	return "of another type"
+}

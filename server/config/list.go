@@ -1,0 +1,59 @@
+package config
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+type listValue struct{ textValue }
+
+// list takes items between commas, on lines of their own, or as a list of JSON or YAML. It keeps them between commas.
+func list(p *string) Value { return listValue{textValue{p}} }
+
+func (v listValue) Set(s string) error {
+	var items []string
+	switch {
+	case json.Unmarshal([]byte(s), &items) == nil && items != nil:
+		return v.setItems(items)
+	case strings.Contains(s, "\n"):
+		return v.setItems(listed(strings.ReplaceAll(s, "\n", ",")))
+	}
+	return v.textValue.Set(s)
+}
+
+func (v listValue) setItems(items []string) error {
+	for i, item := range items {
+		if strings.Contains(item, ",") { // its parts might allow more than the whole
+			return fmt.Errorf("item %d of the list has a comma, which separates items here; write each item by itself", i+1)
+		}
+	}
+	return v.textValue.Set(strings.Join(items, ","))
+}
+
+// listEntry reads a YAML list of scalars.
+func listEntry(key string, node *yaml.Node) (fileEntry, error) {
+	e := fileEntry{key: key, items: []string{}, line: node.Line}
+	for _, item := range node.Content {
+		if item.Kind != yaml.ScalarNode {
+			return e, fmt.Errorf("line %d: each item of %s must be a single value; put it in quotes if it has \": \" or brackets", item.Line, key)
+		}
+		if item.Tag != "!!null" {
+			e.items = append(e.items, item.Value)
+		}
+	}
+	return e, nil
+}
+
+// assign gives a setting the entry's value.
+func (e fileEntry) assign(v Value) error {
+	if e.items == nil {
+		return v.Set(e.value)
+	}
+	if l, ok := v.(listValue); ok {
+		return l.setItems(e.items)
+	}
+	return fmt.Errorf("want one value in line %d; lists are for settings that take several", e.line)
+}
