@@ -258,7 +258,7 @@ func (cfg Config) connectorFor(d driver.Driver, dsn string) (driver.Connector, e
 	if registered, ok := d.(*registeredDriver); ok { // the caller wraps it, and once is enough
 		return cfg.connectorFor(registered.driver, dsn)
 	}
-	if _, ok := d.(*mysql.MySQLDriver); ok && cfg.Mode == AT && !strings.Contains(dsn, "multiStatements=false") {
+	if _, ok := d.(*mysql.MySQLDriver); ok && !strings.Contains(dsn, "multiStatements=false") {
 		parsed, err := mysql.ParseDSN(dsn)
 		if err != nil {
 			return nil, err

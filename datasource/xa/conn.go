@@ -28,6 +28,8 @@ type conn struct {
 type statement struct {
 	query string
 	args  []driver.NamedValue
+	// unprepared: it is an Exec of the connection, not of a prepared statement.
+	unprepared bool
 	// result is nil for a query, and until the statement has succeeded.
 	result driver.Result
 }
@@ -73,7 +75,7 @@ func (c *conn) call(ctx context.Context, run func() error) error {
 }
 
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	return c.exec(ctx, &statement{query: query, args: args}, func(ctx context.Context) (driver.Result, error) {
+	return c.exec(ctx, &statement{query: query, args: args, unprepared: true}, func(ctx context.Context) (driver.Result, error) {
 		result, err := wrap.ExecText(ctx, c.inner, query, args)
 		if !errors.Is(err, driver.ErrSkip) || !c.inGlobal(ctx) {
 			return result, err
@@ -111,14 +113,13 @@ func (c *conn) inGlobal(ctx context.Context) bool {
 }
 
 // exec runs a statement, in the global transaction that it belongs to.
-func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (result driver.Result, err error) {
+func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (driver.Result, error) {
 	global, err := c.enter(ctx, st)
 	if err != nil {
 		return nil, err
 	}
 	work := func() (err error) {
-		result, err = run(ctx)
-		st.result = result
+		st.result, err = run(ctx)
 		return err
 	}
 	switch {
@@ -132,7 +133,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 	if err != nil {
 		return nil, err
 	}
-	return result, nil
+	return st.result, nil
 }
 
 // query is exec for queries.

@@ -59,7 +59,7 @@ type database interface {
 	// when it has one.
 	open(ctx context.Context, s querier, opts driver.TxOptions) (opened bool, err error)
 	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
-	prepare(ctx context.Context, s querier, n name, at *sessionID) (preparation, error)
+	prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error)
 	// rollback ends a transaction that is not prepared.
 	rollback(ctx context.Context, s querier, n name) error
 

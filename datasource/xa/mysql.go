@@ -24,6 +24,7 @@ const (
 	mysqlWrongState  = 1399 // XAER_RMFAIL
 	mysqlOutside     = 1400 // XAER_OUTSIDE
 	mysqlRolledBack  = 1402 // XA_RBROLLBACK
+	mysqlOverflow    = 1690
 	mysqlReadOnly    = 1792
 	mysqlLockTimeout = 1205
 )
@@ -188,34 +189,46 @@ func (d *mysqlDatabase) start(ctx context.Context, s querier, n name, opts drive
 			return err
 		}
 	}
-	return s.exec(ctx, "XA START "+n.text(schema.MySQL))
+	return s.exec(ctx, startStatement(n))
 }
+
+func startStatement(n name) string { return "XA START " + n.text(schema.MySQL) }
+func endStatement(n name) string   { return "XA END " + n.text(schema.MySQL) }
 
 // prepareStatement is what prepare sends, and what released looks for in the list of sessions.
 func prepareStatement(n name) string { return "XA PREPARE " + n.text(schema.MySQL) }
 
 // prepare never gets readOnly: the server prepares what wrote nothing, too. It also prepares what began before it was made read-only,
 // unlike COMMIT, and then the new primary may not have the branch.
-func (d *mysqlDatabase) prepare(ctx context.Context, s querier, n name, at *sessionID) (preparation, error) {
-	if err := s.exec(ctx, "XA END "+n.text(schema.MySQL)); err != nil {
+func (d *mysqlDatabase) prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
+	if s.scripter != nil {
+		return d.prepareTogether(ctx, s, n, at)
+	}
+	if err := s.exec(ctx, endStatement(n)); err != nil {
 		return refused, err
 	}
 	err := s.exec(ctx, prepareStatement(n))
 	switch {
 	case err == nil:
-		if err = d.checkWritable(ctx, s); err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
-			at.ReadOnly = err != nil
-			return prepared, nil
-		}
+		return preparedOn(at, d.checkWritable(ctx, s))
 	case wrap.RefusedByMySQL(err):
 		return refused, err
 	}
 	return unanswered, err
 }
 
+// preparedOn judges an XA PREPARE that was not refused. err is nil if the server was seen to be writable after it.
+func preparedOn(at *sessionID, err error) (preparation, error) {
+	if err == nil || at.ReadOnly && errors.Is(err, errReadOnly) {
+		at.ReadOnly = err != nil
+		return prepared, nil
+	}
+	return unanswered, err
+}
+
 func (d *mysqlDatabase) rollback(ctx context.Context, s querier, n name) error {
 	// It is ended already when PREPARE was refused, or marked for rollback.
-	if err := s.exec(ctx, "XA END "+n.text(schema.MySQL)); err != nil && wrap.MySQLNumber(err) == 0 {
+	if err := s.exec(ctx, endStatement(n)); err != nil && wrap.MySQLNumber(err) == 0 {
 		return err
 	}
 	return s.exec(ctx, "XA ROLLBACK "+n.text(schema.MySQL))
@@ -226,6 +239,11 @@ func (d *mysqlDatabase) rollback(ctx context.Context, s querier, n name) error {
 func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sessionID, commit bool) error {
 	if from.ReadOnly {
 		return d.end(ctx, s, n, commit)
+	}
+	if commit && d.replicated && !d.mariaDB {
+		if err := d.commitTogether(ctx, s, n); !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
 	}
 	if !d.mariaDB {
 		if err := d.checkWritable(ctx, s); err != nil {
@@ -243,12 +261,14 @@ func (d *mysqlDatabase) finish(ctx context.Context, s querier, n name, from sess
 // Aurora's readers may set only innodb_read_only.
 const isReadOnly = "(CAST(@@read_only AS CHAR) NOT IN ('0', 'OFF') OR @@innodb_read_only)"
 
+const readOnlyQuery = "SELECT " + isReadOnly + onPrimary
+
 // checkWritable is nil on a primary. A server without replicas is not asked, as nothing can take its place.
 func (d *mysqlDatabase) checkWritable(ctx context.Context, s querier) error {
 	if !d.replicated {
 		return nil
 	}
-	readOnly, err := queryInt(ctx, s, "SELECT "+isReadOnly+onPrimary)
+	readOnly, err := queryInt(ctx, s, readOnlyQuery)
 	if err != nil {
 		return fmt.Errorf("check whether the server is read-only: %w", err)
 	}

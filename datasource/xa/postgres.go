@@ -91,7 +91,7 @@ func (d *postgresDatabase) start(context.Context, querier, name, driver.TxOption
 // prepare sends one text. Its first two statements fail in a transaction that an earlier error has aborted, which
 // PREPARE alone would answer by rolling back without saying so. The division reports whether anything was written:
 // what was not needs no phase two.
-func (d *postgresDatabase) prepare(ctx context.Context, s querier, n name, _ *sessionID) (preparation, error) {
+func (d *postgresDatabase) prepare(ctx context.Context, s *session, n name, _ *sessionID) (preparation, error) {
 	err := s.exec(ctx, "SAVEPOINT qiao; SELECT 1 / (txid_current_if_assigned() IS NOT NULL)::int; PREPARE TRANSACTION "+n.text(schema.PostgreSQL))
 	switch state := wrap.SQLState(err); {
 	case err == nil:

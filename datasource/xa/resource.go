@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/failover"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
@@ -33,6 +34,8 @@ type Resource struct {
 	closed atomic.Bool
 	// refusal is the error of every branch behind a sharding proxy.
 	refusal error
+	// scripts: the connections take several statements in one text, and no proxy is in their way.
+	scripts bool
 	// probing admits one search for a self-deadlock at a time, so that phase two keeps its connections.
 	probing chan struct{}
 	// switchesDatabases: a session has run USE, so a table's name may not mean the same in all of them.
@@ -128,6 +131,8 @@ func (r *Resource) check(ctx context.Context) error {
 		default:
 			r.cfg.Log.Warn("XA through a sharding proxy is safe only with a single data source", "proxy", proxy, "remedy", shardproxy.Remedy)
 		}
+	} else if err == nil && !postgres {
+		r.checkScripts(ctx)
 	}
 	return cmp.Or(err, ctx.Err()) // an interrupted probe proves nothing
 }
@@ -168,7 +173,11 @@ func (c *Connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.res.conn(&session{inner: inner}), nil
+	s := &session{inner: inner}
+	if c.res.scripts {
+		s.scripter, _ = inner.(pipeline.Scripter)
+	}
+	return c.res.conn(s), nil
 }
 
 func (r *Resource) conn(s *session) driver.Conn {
@@ -228,7 +237,7 @@ func (r *Resource) borrow(ctx context.Context, work func(querier) error) (err er
 		if c, err = r.pool.Conn(ctx); err != nil {
 			return fmt.Errorf("connect to the database: %w", err)
 		}
-		err = work(pooled{c})
+		err = work(pooled{c, r.scripts})
 		if wrap.ReadOnly(err) || errors.Is(err, errReadOnly) { // after a fail-over the next session is on the new primary
 			_ = c.Raw(func(any) error { return driver.ErrBadConn }) // that is the answer it gives back
 		}
@@ -248,7 +257,11 @@ func ignoreDone(err error) error {
 }
 
 // pooled is a session of a sql.DB.
-type pooled struct{ conn *sql.Conn }
+type pooled struct {
+	conn *sql.Conn
+	// scripts is Resource.scripts.
+	scripts bool
+}
 
 func (p pooled) exec(ctx context.Context, text string) error {
 	_, err := p.conn.ExecContext(ctx, text)

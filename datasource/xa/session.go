@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -17,6 +18,8 @@ type session struct {
 	// branch of a session on which no call is under way.
 	mu    sync.Mutex
 	inner driver.Conn
+	// scripter is inner if several statements may be sent in one text, else nil.
+	scripter pipeline.Scripter
 	// refs counts who needs a detached session: its connection until that is closed, and its prepared branch until
 	// that is finished. It is negative once the session is closed.
 	refs atomic.Int32

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/xa"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
@@ -145,7 +146,7 @@ func openMySQL(t *testing.T, server testenv.MySQLServer, cfg xa.Config) *env {
 	t.Helper()
 	parsed, err := mysql.ParseDSN(server.Database(t))
 	require.NoError(t, err)
-	inner, err := mysql.NewConnector(parsed)
+	inner, err := pipeline.NewMySQL(parsed)
 	require.NoError(t, err)
 	cfg.Dialect = schema.MySQL
 	e := open(t, inner, cfg)

@@ -89,7 +89,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	if err := c.res.watch.Admit(x, true); err != nil {
 		return nil, err
 	}
-	t := &localTx{conn: c, xid: x, caller: inflight.ScopeOf(ctx)}
+	t := &localTx{conn: c, xid: x, opts: opts, caller: inflight.ScopeOf(ctx)}
 	if err := t.track(first); err != nil {
 		return nil, err
 	}
@@ -137,17 +137,31 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	}
 	t.branch.name.id = id
 	t.caller.Registered()
-	if err := r.db.start(ctx, c.session, t.branch.name, opts); err != nil {
-		c.broken = true // it may have been started, or got an isolation level
-		return nil, t.failed(ctx, err)
+	// XA START waits for the first statement, unless the isolation level or the guard's queries would come between.
+	if c.scripter == nil || opts.Isolation != 0 || t.guard != nil {
+		if err := t.start(ctx); err != nil {
+			return nil, err
+		}
 	}
-	t.open = true
 	if t.branch.doomed.Load() {
 		t.undo(ctx)
 		return nil, t.abortCause
 	}
 	c.tx = t
 	return t, nil
+}
+
+// start puts the session into the branch, unless it is there. An error ends the branch.
+func (t *localTx) start(ctx context.Context) error {
+	if t.open {
+		return nil
+	}
+	if err := t.conn.res.db.start(ctx, t.conn.session, t.branch.name, t.opts); err != nil {
+		t.conn.broken = true // it may have been started, or got an isolation level
+		return t.failed(ctx, err)
+	}
+	t.open = true
+	return nil
 }
 
 // run runs one statement inside a global transaction: of a branch, or of a local
@@ -175,7 +189,20 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	if err := t.guard.addTables(ctx, t, st.query); err != nil {
 		return err
 	}
+	if text, ok := s.inline(st); ok {
+		work = func() (err error) {
+			st.result, err = t.execInline(ctx, text)
+			return err
+		}
+	} else if !t.open && ctx.Err() != nil {
+		return ctx.Err() // of this statement only: the branch goes on
+	} else if err := t.start(ctx); err != nil {
+		return err
+	}
 	if err := t.watch(ctx, st, func() error { return t.occupy(ctx, st, work) }); err != nil {
+		if !t.open && t.confirmStart(ctx) != nil {
+			return t.withReason(err)
+		}
 		if t.usable(ctx) != nil { // and so the statement was interrupted
 			return t.withReason(err)
 		}
@@ -256,6 +283,9 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	// Once it is begun the caller cannot stop it half-way.
 	work, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.cfg.BranchTimeout)
 	defer cancel()
+	if err := t.start(work); err != nil { // it has run no statement
+		return wrap.NotRepeatable(err)
+	}
 	if err := t.guard.check(work, t); err != nil {
 		return t.failed(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}

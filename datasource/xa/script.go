@@ -1,0 +1,171 @@
+package xa
+
+import (
+	"cmp"
+	"context"
+	"database/sql/driver"
+	"errors"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// This file sends several statements to MySQL in one text. See "Round trips" in DESIGN.md.
+
+// checkScripts finds out whether such texts reach the server whole.
+func (r *Resource) checkScripts(ctx context.Context) {
+	c, err := r.pool.Conn(ctx)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	_ = c.Raw(func(conn any) error {
+		if _, ok := conn.(pipeline.Scripter); !ok {
+			return nil
+		}
+		if err := pipeline.Check(ctx, conn); err != nil {
+			r.cfg.Log.Warn("a query of two statements failed, as it does behind some proxies; XA sends its statements one at a time",
+				"resource", protocol.HideCredentials(r.ID()), "err", err)
+			return driver.ErrBadConn // the session may be in a transaction, and must leave the pool
+		}
+		r.scripts = true
+		return nil
+	})
+}
+
+var (
+	// plainText matches a statement in which each question mark is a placeholder, whatever the sql_mode. It has no
+	// division either, whose scale depends on the type that the server gives to a placeholder.
+	plainText = regexp.MustCompile(`^(?:[^'"\x60#/\\]|'[^'?\\]*'|"[^"?\\]*"|\x60[^\x60?]*\x60)*$`)
+	// unlikeLiteral matches a comment, and a placeholder that may be in ORDER BY, where a number would name a column.
+	unlikeLiteral = regexp.MustCompile(`(?is)--|\bBY\b.*\?`)
+)
+
+// inline returns a write with its arguments in its text, if that means the same as the prepared statement.
+func (s *session) inline(st *statement) (string, bool) {
+	if s.scripter == nil || !st.unprepared {
+		return "", false
+	}
+	switch sqlparse.Verb(schema.MySQL, st.query) {
+	case "INSERT", "UPDATE", "DELETE", "REPLACE":
+	default:
+		return "", false
+	}
+	args := make([]any, len(st.args))
+	for i, arg := range st.args {
+		if args[i] = arg.Value; arg.Name != "" || !sameAsLiteral(arg.Value) {
+			return "", false
+		}
+	}
+	text, ok := s.scripter.Inline(st.query, args)
+	return text, ok && !strings.Contains(st.query, ";") &&
+		(len(args) == 0 || plainText.MatchString(st.query) && !unlikeLiteral.MatchString(st.query))
+}
+
+// sameAsLiteral excludes numbers in strings: MySQL calculates with a placeholder as DECIMAL, but with a literal as DOUBLE.
+func sameAsLiteral(arg any) bool {
+	switch v := arg.(type) {
+	case nil, int64, uint64:
+		return true
+	case string:
+		_, err := strconv.ParseFloat(strings.TrimSpace(v), 64)
+		return errors.Is(err, strconv.ErrSyntax)
+	}
+	return false
+}
+
+// execInline runs a text from inline, behind XA START if that is still to be sent.
+func (t *localTx) execInline(ctx context.Context, text string) (driver.Result, error) {
+	if t.open {
+		return t.conn.scripter.ExecScript(ctx, text)
+	}
+	result, err := t.conn.scripter.ExecScript(ctx, startStatement(t.branch.name), text)
+	t.open = err == nil
+	return result, err
+}
+
+// confirmStart follows an error of a text that began with XA START. If that is what failed, the application's next
+// statement would commit by itself. So it is repeated, and either starts the branch or finds the session in it.
+func (t *localTx) confirmStart(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	defer cancel()
+	if err := t.conn.session.exec(ctx, startStatement(t.branch.name)); err != nil && wrap.MySQLNumber(err) != mysqlWrongState {
+		t.conn.broken = true
+		return t.failed(ctx, err)
+	}
+	t.open = true
+	return nil
+}
+
+// prepareTogether is prepare in one round trip.
+func (d *mysqlDatabase) prepareTogether(ctx context.Context, s *session, n name, at *sessionID) (preparation, error) {
+	var err error
+	if d.replicated {
+		var row []any
+		if row, err = s.scripter.QueryScript(ctx, endStatement(n), prepareStatement(n), readOnlyQuery); err == nil && text(row[0]) != "0" {
+			return preparedOn(at, errReadOnly)
+		}
+	} else {
+		_, err = s.scripter.ExecScript(ctx, endStatement(n), prepareStatement(n))
+	}
+	switch {
+	case errors.Is(err, driver.ErrBadConn): // the driver's word that nothing took effect
+		return refused, err
+	case wrap.RefusedByMySQL(err): // perhaps only the query behind XA PREPARE
+		if names, listErr := d.prepared(ctx, s); listErr == nil && !slices.Contains(names, n) {
+			return refused, err
+		}
+	}
+	return preparedOn(at, err)
+}
+
+// scriptRunner is a querier that may be able to send several statements in one text.
+type scriptRunner interface {
+	// execScript sends nothing if it returns errors.ErrUnsupported.
+	execScript(ctx context.Context, statements ...string) error
+}
+
+func (s *session) execScript(ctx context.Context, statements ...string) error {
+	if s.scripter == nil {
+		return errors.ErrUnsupported
+	}
+	_, err := s.scripter.ExecScript(ctx, statements...)
+	return err
+}
+
+func (p pooled) execScript(ctx context.Context, statements ...string) error {
+	return p.conn.Raw(func(conn any) error {
+		scripter, ok := conn.(pipeline.Scripter)
+		if !ok || !p.scripts {
+			return errors.ErrUnsupported
+		}
+		_, err := scripter.ExecScript(ctx, statements...)
+		return err
+	})
+}
+
+// assertWritable overflows on a read-only server, in every sql_mode, and so ends its text.
+const assertWritable = "SELECT ~0 + " + isReadOnly + onPrimary
+
+// commitTogether sends XA COMMIT between its two checks in one round trip, or returns errors.ErrUnsupported.
+func (d *mysqlDatabase) commitTogether(ctx context.Context, s querier, n name) error {
+	runner, ok := s.(scriptRunner)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	err := runner.execScript(ctx, assertWritable, "XA COMMIT "+n.text(schema.MySQL), assertWritable)
+	switch wrap.MySQLNumber(err) {
+	case mysqlOverflow:
+		return errReadOnly
+	case mysqlNotFound:
+		return cmp.Or(d.checkWritable(ctx, s), errNotFound)
+	}
+	return err
+}
