@@ -11,8 +11,9 @@ type catalogue struct {
 	table func(context.Context, Queryer, name) (*schema.Table, error)
 	// version is the query for a number that changes with every migration, and is cheap enough for every lookup.
 	version string
-	// watch chooses the indicators of a migration where there is no such number.
-	watch  func(context.Context, Queryer, name) (*watch, error)
+	// watch chooses the indicators of a migration where there is no such number. With readAhead it announces the
+	// queries of table and rights, behind those of the indicators.
+	watch  func(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error)
 	rights func(context.Context, Queryer, name) ([]schema.Hazard, error)
 	// view asks for the query of a view that the database can change by itself.
 	view func(context.Context, Queryer, name) ([][]any, error)

@@ -67,6 +67,9 @@ type Cache struct {
 	entries map[name]*entry
 	// watches has the indicators of each table that is still in use, also if its entry is gone.
 	watches map[weak.Pointer[schema.Table]]*watch
+	// unusable has the names, such as those of views, that were no tables when last read. Each statement reads them again,
+	// which must not scan the catalogue.
+	unusable map[name]bool
 }
 
 // name is a table as statements spell it: two spellings of one table are two
@@ -90,7 +93,7 @@ type entry struct {
 func New(d schema.Dialect) *Cache {
 	return &Cache{
 		dialect: d, catalogue: catalogues[d],
-		entries: map[name]*entry{}, watches: map[weak.Pointer[schema.Table]]*watch{},
+		entries: map[name]*entry{}, watches: map[weak.Pointer[schema.Table]]*watch{}, unusable: map[name]bool{},
 	}
 }
 
@@ -260,22 +263,31 @@ func (c *Cache) fill(ctx context.Context, conn Queryer, n name, e *entry) (*sche
 }
 
 // readWatched reads a table with its indicators, if the dialect needs any.
-func (c *Cache) readWatched(ctx context.Context, conn Queryer, n name) (t *schema.Table, w *watch, err error) {
+func (c *Cache) readWatched(ctx context.Context, session Queryer, n name) (t *schema.Table, w *watch, err error) {
+	conn := &prefetcher{conn: session}
+	c.mu.Lock()
+	readAhead := !c.unusable[n]
+	c.mu.Unlock()
 	if c.catalogue.watch != nil {
 		began := time.Now()
-		if w, err = c.catalogue.watch(ctx, conn, n); err != nil {
+		if w, err = c.catalogue.watch(ctx, conn, n, readAhead); err != nil {
 			return nil, nil, err
 		}
 		w.readAt, w.acceptTriggers = began, c.acceptTriggers
 		if err := w.start(ctx, conn, c.budgets[:]); err != nil {
 			return nil, nil, err
 		}
+		conn.barrier() // the table must not be older than its indicators
 	}
-	if t, err = c.read(ctx, conn, n); err != nil || w == nil {
-		return t, nil, err
-	}
+	t, err = c.read(ctx, conn, n)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if delete(c.unusable, n); isVerdict(err) && len(c.unusable) < maxTables {
+		c.unusable[n] = true
+	}
+	if err != nil || w == nil {
+		return t, nil, err
+	}
 	maps.DeleteFunc(c.watches, func(t weak.Pointer[schema.Table], _ *watch) bool { return t.Value() == nil })
 	c.watches[weak.Make(t)] = w
 	return t, w, nil

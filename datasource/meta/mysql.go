@@ -16,11 +16,23 @@ const inTable = ` WHERE table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND t
 
 func tableArgs(n name) []any { return []any{n.schema, n.table} }
 
+const noLimit = " LIMIT 9223372036854775807"
+
 // unlimited gives all rows of a query without a LIMIT, whatever the session's sql_select_limit is.
 type unlimited struct{ Queryer }
 
 func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	return u.Queryer.Query(ctx, query+" LIMIT 9223372036854775807", args...)
+	return u.Queryer.Query(ctx, query+noLimit, args...)
+}
+
+// mysqlReads lists the queries that reading any table takes, as far as they depend on its name alone.
+func mysqlReads(n name) []request {
+	args := tableArgs(n)
+	return slices.Concat([]request{
+		{mysqlTableQuery + noLimit, args}, {mysqlKeyQuery + noLimit, args}, {mysqlColumnQuery + noLimit, args},
+		{mysqlUnique + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
+		{mysqlForeignKeyQuery(anyDatabase) + noLimit, args}, {sql: showWarnings}, {mysqlAllRulesQuery, args},
+	}, grantQueries(n.schema))
 }
 
 // readMySQL reads a table of MySQL or MariaDB from information_schema.
@@ -50,15 +62,18 @@ func readMySQL(ctx context.Context, session Queryer, n name) (*schema.Table, err
 	if t.References, unread, err = mysqlReferences(ctx, session, n, t); err != nil {
 		return nil, err
 	}
+	expectRights(prefetching(session), n) // these can share a round trip with the search for hidden triggers
 	hazards, err := mysqlHazards(ctx, conn, n, t)
 	t.Hazards = slices.Concat(t.Hazards, unread, hazards)
 	return t, err
 }
 
+const mysqlTableQuery = `SELECT table_name, table_type, t.engine,
+	(SELECT e.transactions FROM information_schema.engines AS e WHERE e.engine = t.engine)
+	FROM information_schema.tables AS t` + inTable
+
 func mysqlTable(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
-	rows, err := conn.Query(ctx, `SELECT table_name, table_type, t.engine,
-		(SELECT e.transactions FROM information_schema.engines AS e WHERE e.engine = t.engine)
-		FROM information_schema.tables AS t`+inTable, tableArgs(n)...)
+	rows, err := conn.Query(ctx, mysqlTableQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
@@ -78,9 +93,11 @@ func mysqlTable(ctx context.Context, conn Queryer, n name) (*schema.Table, error
 	}
 }
 
+const mysqlKeyQuery = `SELECT column_name FROM information_schema.statistics` + inTable +
+	` AND index_name = 'PRIMARY' ORDER BY seq_in_index`
+
 func mysqlKey(ctx context.Context, conn Queryer, n name) ([]string, error) {
-	rows, err := conn.Query(ctx, `SELECT column_name FROM information_schema.statistics`+inTable+
-		` AND index_name = 'PRIMARY' ORDER BY seq_in_index`, tableArgs(n)...)
+	rows, err := conn.Query(ctx, mysqlKeyQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
@@ -95,9 +112,11 @@ func mysqlKey(ctx context.Context, conn Queryer, n name) ([]string, error) {
 	return key, nil
 }
 
+const mysqlColumnQuery = `SELECT column_name, data_type, column_type, is_nullable, extra, collation_name, privileges, column_default, VERSION()
+	FROM information_schema.columns` + inTable + ` ORDER BY ordinal_position`
+
 func mysqlColumns(ctx context.Context, conn unlimited, n name) ([]schema.Column, map[string]string, error) {
-	rows, err := conn.Query(ctx, `SELECT column_name, data_type, column_type, is_nullable, extra, collation_name, privileges, column_default, VERSION()
-		FROM information_schema.columns`+inTable+` ORDER BY ordinal_position`, tableArgs(n)...)
+	rows, err := conn.Query(ctx, mysqlColumnQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -21,15 +21,20 @@ type grants struct {
 	tables map[string][]string
 }
 
+func grantQueries(database string) []request {
+	return []request{{"SELECT VERSION(), COALESCE(NULLIF(?, ''), DATABASE())" + noLimit, []any{database}}, {sql: "SHOW GRANTS"}}
+}
+
 func readGrants(ctx context.Context, conn Queryer, database string) (grants, error) {
-	rows, err := unlimited{conn}.Query(ctx, "SELECT VERSION(), COALESCE(NULLIF(?, ''), DATABASE())", database)
+	queries := grantQueries(database)
+	rows, err := queries[0].run(ctx, conn)
 	if err != nil || len(rows) == 0 {
 		return grants{}, err
 	}
 	r := record{values: rows[0]}
 	g := grants{mariaDB: strings.Contains(r.text(0), "MariaDB"), tables: map[string][]string{}}
 	g.oceanBase = strings.Contains(r.text(0), "OceanBase")
-	rows, err = conn.Query(ctx, "SHOW GRANTS")
+	rows, err = queries[1].run(ctx, conn)
 	for _, row := range rows {
 		switch on := grantLine.FindStringSubmatch((&record{values: row}).text(0)); {
 		case on == nil:

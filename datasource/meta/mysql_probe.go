@@ -25,18 +25,25 @@ const mysqlCounters = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_tab
 // holds 400 definitions at least.
 const ManyTables = 300
 
-func mysqlWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
+func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, bySession: true}
+	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
+		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
 	// From 8.0 on, information_schema is in InnoDB. MariaDB skips the comment, and a proxy may make up VERSION().
-	rows, err := conn.Query(ctx, "SELECT 0 /*!80000 + 1 */ LIMIT 1")
+	version := request{sql: "SELECT 0 /*!80000 + 1 */ LIMIT 1"}
+	// The first query of information_schema may start a snapshot, so it follows the indicators that ignore snapshots.
+	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: listings[0]}, request{sql: "SHOW TABLES"})
+	conn.expect(grantQueries(n.schema)...)
+	if readAhead {
+		conn.expect(mysqlReads(n)...)
+	}
+	rows, err := version.run(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
 	inInnoDB := firstRow(rows).text(0) != "0"
 
-	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
-		"trigger_name, event_manipulation, action_timing, action_order, UNIX_TIMESTAMP(created), action_statement")}
 	switch rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+table); {
 	case err == nil:
 		s := &indicator{need: NeedTable, query: "SHOW CREATE TABLE " + table, digest: mysqlDefinition}
@@ -96,7 +103,7 @@ func mysqlIndirectIndicators(ctx context.Context, conn Queryer, w *watch, counte
 	indicators := []*indicator{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, anyDatabase), costly: true}}
 	g, err := readGrants(ctx, conn, n.schema)
 	w.admitsDDL = g.oceanBase
-	unseen := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen, costly: true}
+	unseen := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen(g), costly: true}
 	switch {
 	case g.hidesCascades():
 		indicators = append(indicators, unseen)
@@ -107,16 +114,18 @@ func mysqlIndirectIndicators(ctx context.Context, conn Queryer, w *watch, counte
 	return indicators, err
 }
 
-// nothingUnseen reports whether t has all the effects that the catalogue hides from this user.
-func (w *watch) nothingUnseen(ctx context.Context, conn Queryer, t *schema.Table) (same bool, err error) {
-	if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Delete && r.Name != schema.Unseen }) {
-		return true, nil // the tables that it opens cannot be told from those of cascades
+// nothingUnseen returns a check that a table has all the effects that the catalogue hides from this user.
+func (w *watch) nothingUnseen(g grants) verifier {
+	return func(ctx context.Context, conn Queryer, t *schema.Table) (same bool, err error) {
+		if slices.ContainsFunc(t.Triggers, func(r schema.Trigger) bool { return r.Delete && r.Name != schema.Unseen }) {
+			return true, nil // the tables that it opens cannot be told from those of cascades
+		}
+		now := *t
+		now.Triggers = nil
+		now.Hazards, err = mysqlUnseen(ctx, conn, g, w.name, &now)
+		w.acceptTriggers(&now)
+		return subset(now.Triggers, t.Triggers) && subset(now.Hazards, t.Hazards), err
 	}
-	now := *t
-	now.Triggers = nil
-	now.Hazards, err = mysqlUnseen(ctx, conn, w.name, &now)
-	w.acceptTriggers(&now)
-	return subset(now.Triggers, t.Triggers) && subset(now.Hazards, t.Hazards), err
 }
 
 func subset[T any](some, all []T) bool {

@@ -9,16 +9,19 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+const mysqlRightsQuery = `SELECT CURRENT_USER(), COALESCE(GROUP_CONCAT(IF(privileges LIKE '%insert%' OR extra LIKE '% GENERATED%', NULL, column_name)), ''),
+	COALESCE(GROUP_CONCAT(IF(privileges LIKE '%update%' OR extra NOT LIKE '%on update%', NULL, column_name)), ''), MIN(column_name)
+	FROM information_schema.columns` + inTable
+
 func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
-	rows, err := conn.Query(ctx, `SELECT CURRENT_USER(), COALESCE(GROUP_CONCAT(IF(privileges LIKE '%insert%' OR extra LIKE '% GENERATED%', NULL, column_name)), ''),
-		COALESCE(GROUP_CONCAT(IF(privileges LIKE '%update%' OR extra NOT LIKE '%on update%', NULL, column_name)), ''), MIN(column_name)
-		FROM information_schema.columns`+inTable, tableArgs(n)...)
+	rows, err := conn.Query(ctx, mysqlRightsQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
 	r := record{values: rows[0]}
 	user, table := r.text(0), schema.MySQL.QuoteTable(n.schema, n.table)
-	insert, update, column := r.text(1), r.text(2), schema.MySQL.Quote(r.text(3))
+	insert, update := r.text(1), r.text(2)
+	mayDelete, maySelect := rightsTrials(n, r.text(3))
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -28,9 +31,7 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 	if update != "" {
 		hazards = append(hazards, denied(user, "UPDATE ("+update+")", table, afterUpdate, schema.Hazard{Update: true}))
 	}
-	// The catalogue shows neither the right to delete nor columns without any right. The
-	// conditions satisfy sql_safe_updates.
-	if _, err := conn.Query(ctx, "EXPLAIN DELETE FROM "+table+" WHERE "+column+" IS NULL LIMIT 1"); err != nil {
+	if _, err := mayDelete.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err
 		}
@@ -38,7 +39,7 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 		h.Reason += " (" + err.Error() + ")"
 		hazards = append(hazards, h)
 	}
-	if _, err := conn.Query(ctx, "EXPLAIN SELECT * FROM "+table+" WHERE "+column+" IS NULL LIMIT 1"); err != nil {
+	if _, err := maySelect.run(ctx, conn); err != nil {
 		if !isDenial(err) {
 			return nil, err
 		}
@@ -47,6 +48,20 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 		hazards = append(hazards, h)
 	}
 	return hazards, nil
+}
+
+// rightsTrials returns queries that fail without a right. The catalogue shows neither the right to delete nor columns
+// without any right. The conditions satisfy sql_safe_updates.
+func rightsTrials(n name, column string) (mayDelete, maySelect request) {
+	from := " FROM " + schema.MySQL.QuoteTable(n.schema, n.table) + " WHERE " + schema.MySQL.Quote(column) + " IS NULL LIMIT 1"
+	return request{sql: "EXPLAIN DELETE" + from}, request{sql: "EXPLAIN SELECT *" + from}
+}
+
+// expectRights announces the trials of mysqlRights.
+func expectRights(conn *prefetcher, n name) {
+	if rows := conn.peek(request{mysqlRightsQuery, tableArgs(n)}); rows != nil {
+		conn.expect(rightsTrials(n, firstRow(rows).text(3)))
+	}
 }
 
 // isDenial tells the server's refusal from a question that was not answered, because its

@@ -24,9 +24,11 @@ var (
 	mysqlWords = strings.Fields("current_timestamp localtimestamp localtime utc_timestamp current_date utc_date")
 )
 
+const mysqlTriggerQuery = `SELECT trigger_name, event_manipulation, action_timing, action_statement FROM information_schema.triggers
+	WHERE event_object_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND event_object_table = ?`
+
 func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) ([]schema.Hazard, error) {
-	rows, err := conn.Query(ctx, `SELECT trigger_name, event_manipulation, action_timing, action_statement FROM information_schema.triggers
-		WHERE event_object_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND event_object_table = ?`, tableArgs(n)...)
+	rows, err := conn.Query(ctx, mysqlTriggerQuery, tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
@@ -56,7 +58,11 @@ func mysqlHazards(ctx context.Context, conn unlimited, n name, t *schema.Table) 
 	if onDelete { // the user sees triggers, and the tables that this one opens cannot be told from those of cascades
 		return hazards, nil
 	}
-	unseen, err := mysqlUnseen(ctx, conn.Queryer, n, t)
+	g, err := readGrants(ctx, conn.Queryer, n.schema)
+	if err != nil {
+		return nil, err
+	}
+	unseen, err := mysqlUnseen(ctx, conn.Queryer, g, n, t)
 	return append(hazards, unseen...), err
 }
 

@@ -16,12 +16,8 @@ import (
 // table cache show that to any user.
 
 // mysqlUnseen looks for triggers and foreign keys that the catalogue hides from this user.
-func mysqlUnseen(ctx context.Context, conn Queryer, n name, t *schema.Table) ([]schema.Hazard, error) {
-	g, err := readGrants(ctx, conn, n.schema)
-	if err != nil {
-		return nil, err
-	}
-	p := openCounter{conn: conn}
+func mysqlUnseen(ctx context.Context, conn Queryer, g grants, n name, t *schema.Table) ([]schema.Hazard, error) {
+	p := openCounter{conn: prefetching(conn)}
 	switch {
 	case g.hidesCascades():
 		hazards := p.cascades(ctx, n, t)
@@ -40,7 +36,7 @@ func (g grants) hidesTriggers(table string) bool { return !g.mariaDB && !g.has("
 
 // openCounter counts the tables that statements open. It keeps the first error.
 type openCounter struct {
-	conn Queryer
+	conn *prefetcher
 	err  error
 	// countsTriggers is set if the server counts the tables with triggers apart, as MySQL does from 9.1 on, and
 	// metTriggers if there was one.
@@ -52,14 +48,10 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	writable := max(slices.IndexFunc(t.Columns, func(c schema.Column) bool { return !c.Generated }), 0)
 	column := schema.MySQL.Quote(t.Columns[writable].Name)
-	own := p.opens(ctx, "SELECT 1 FROM "+table, 1) // more than one if the server logs to a table
-	more := func(statement string) bool { return own > 0 && p.opens(ctx, statement, own) > own }
-	r := schema.Trigger{
-		Name: schema.Unseen, Hidden: true,
-		Insert: more("INSERT IGNORE INTO " + table + " (" + column + ") SELECT NULL FROM DUAL"),
-		Update: more("UPDATE " + table + " SET " + column + " = NULL"),
-		Delete: more("DELETE FROM " + table),
-	}
+	opened := p.opens(ctx, "SELECT 1 FROM "+table, // more than one if the server logs to a table
+		"INSERT IGNORE INTO "+table+" ("+column+") SELECT NULL FROM DUAL", "UPDATE "+table+" SET "+column+" = NULL", "DELETE FROM "+table)
+	more := func(i int) bool { return opened[0] > 0 && opened[i] > opened[0] }
+	r := schema.Trigger{Name: schema.Unseen, Hidden: true, Insert: more(1), Update: more(2), Delete: more(3)}
 	if p.countsTriggers && !p.metTriggers {
 		if r.Insert, r.Update = false, false; !r.Delete || len(t.References) > 0 {
 			return nil
@@ -78,10 +70,6 @@ func (p *openCounter) triggers(ctx context.Context, n name, t *schema.Table) []s
 // cascades returns a hazard if a DELETE on MariaDB opens more tables than the visible foreign keys explain.
 func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []schema.Hazard {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
-	opened := p.opens(ctx, "DELETE FROM "+table, 1)
-	if opened <= 1 {
-		return nil
-	}
 	explaining := []string{"SELECT 1 FROM " + table}
 	for _, key := range t.References {
 		child := schema.MySQL.QuoteTable(key.Schema, key.Table)
@@ -92,8 +80,9 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 			explaining = append(explaining, "UPDATE "+child+" SET "+schema.MySQL.Quote(key.Columns[0])+" = NULL")
 		}
 	}
-	for _, statement := range explaining {
-		explained := p.opens(ctx, statement, 1)
+	counts := p.opens(ctx, append([]string{"DELETE FROM " + table}, explaining...)...)
+	opened := counts[0]
+	for _, explained := range counts[1:] {
 		if opened -= explained; explained == 0 || opened <= 0 {
 			return nil
 		}
@@ -106,33 +95,58 @@ func (p *openCounter) cascades(ctx context.Context, n name, t *schema.Table) []s
 	}}
 }
 
-// opens returns how many tables a statement opens, or 0 if that is unknown. A count above the usual one is taken
-// again, because the server opens its own tables, too, while its caches are cold.
-func (p *openCounter) opens(ctx context.Context, statement string, usual int64) (least int64) {
-	before := p.counters(ctx)
-	for i := 0; i < 3 && p.err == nil && (i == 0 || least > usual); i++ {
-		_, err := p.conn.Query(ctx, "EXPLAIN "+statement+" WHERE FALSE LIMIT 1")
+// opens returns how many tables each statement opens, or 0 if that is unknown. A count above one is taken twice more,
+// because the server opens its own tables, too, while its caches are cold.
+func (p *openCounter) opens(ctx context.Context, statements ...string) []int64 {
+	least := p.measure(ctx, statements)
+	var again []string
+	for i, statement := range statements {
+		if least[i] > 1 {
+			again = append(again, statement, statement)
+		}
+	}
+	counts := p.measure(ctx, again)
+	for i := range least {
+		if least[i] > 1 {
+			least[i], counts = min(least[i], counts[0], counts[1]), counts[2:]
+		}
+	}
+	return least
+}
+
+const openCounters = "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_open_cache%' OR Variable_name = 'Com_show_status'"
+
+// measure counts once for each statement.
+func (p *openCounter) measure(ctx context.Context, statements []string) []int64 {
+	if len(statements) == 0 {
+		return nil
+	}
+	explain := func(statement string) request { return request{sql: "EXPLAIN " + statement + " WHERE FALSE LIMIT 1"} }
+	p.conn.expect(request{sql: openCounters})
+	for _, statement := range statements {
+		p.conn.expect(explain(statement), request{sql: openCounters})
+	}
+	counts, before := make([]int64, len(statements)), p.counters(ctx)
+	for i := 0; i < len(statements) && p.err == nil; i++ {
+		_, err := explain(statements[i]).run(ctx, p.conn)
 		p.err = unlessRefused(err)
 		after := p.counters(ctx)
 		grown := func(name string) int64 { return after[name] - before[name] }
-		if grown("Com_show_status") != 1 { // a pool or a proxy has used several sessions
-			return 0
+		if grown("Com_show_status") == 1 { // otherwise a pool or a proxy has used several sessions
+			counts[i] = grown("Table_open_cache_hits") + grown("Table_open_cache_misses")
+			_, p.countsTriggers = after["Table_open_cache_triggers_hits"]
+			p.metTriggers = p.metTriggers || grown("Table_open_cache_triggers_hits")+grown("Table_open_cache_triggers_misses") > 0
 		}
-		if opened := grown("Table_open_cache_hits") + grown("Table_open_cache_misses"); i == 0 || opened < least {
-			least = opened
-		}
-		_, p.countsTriggers = after["Table_open_cache_triggers_hits"]
-		p.metTriggers = p.metTriggers || grown("Table_open_cache_triggers_hits")+grown("Table_open_cache_triggers_misses") > 0
 		before = after
 	}
-	return least
+	return counts
 }
 
 func (p *openCounter) counters(ctx context.Context) map[string]int64 {
 	if p.err != nil {
 		return nil
 	}
-	rows, err := p.conn.Query(ctx, "SHOW SESSION STATUS WHERE Variable_name LIKE 'Table_open_cache%' OR Variable_name = 'Com_show_status'")
+	rows, err := p.conn.Query(ctx, openCounters)
 	p.err = unlessRefused(err)
 	counters := map[string]int64{}
 	for _, row := range rows {

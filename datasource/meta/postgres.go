@@ -10,6 +10,18 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+// postgresReads lists the queries that reading any table takes.
+func postgresReads(quoted, oid string) []request {
+	reads := []request{{postgresTableQuery, []any{quoted}}, {postgresRightsQuery, []any{quoted}}}
+	for _, query := range []string{
+		postgresColumnQuery, postgresKeyQuery, postgresUnique, postgresReferences, postgresUnprovenQuery, postgresPolicyQuery,
+		postgresTriggerQuery, postgresRuleQuery,
+	} {
+		reads = append(reads, request{query, []any{oid}})
+	}
+	return reads
+}
+
 // readPostgres reads a table of PostgreSQL from pg_catalog. A name without a
 // schema is looked up as a statement of the connection would, by search_path.
 func readPostgres(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
@@ -60,16 +72,18 @@ var postgresKinds = map[string]string{
 	"c": "a composite type", "t": "a TOAST table", "I": "an index",
 }
 
+const postgresTableQuery = `SELECT c.oid::text, c.relname::text, s.nspname::text, c.relkind::text, c.relpersistence::text,
+	(EXISTS (SELECT 1 FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = c.oid))::text,
+	(EXISTS (SELECT 1 FROM pg_catalog.pg_partition_tree(c.oid) AS p JOIN pg_catalog.pg_class AS f ON f.oid = p.relid WHERE f.relkind = 'f'))::text,
+	COALESCE(rs.nspname, '')::text, COALESCE(r.relname, '')::text
+	FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS s ON s.oid = c.relnamespace
+	LEFT JOIN pg_catalog.pg_class AS r ON c.relispartition AND r.oid = pg_catalog.pg_partition_root(c.oid)
+	LEFT JOIN pg_catalog.pg_namespace AS rs ON rs.oid = r.relnamespace
+	WHERE c.oid = to_regclass($1)::oid`
+
 func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, error) {
 	quoted := schema.PostgreSQL.QuoteTable(n.schema, n.table)
-	rows, err := conn.Query(ctx, `SELECT c.oid::text, c.relname::text, s.nspname::text, c.relkind::text, c.relpersistence::text,
-		(EXISTS (SELECT 1 FROM pg_catalog.pg_inherits AS i WHERE i.inhparent = c.oid))::text,
-		(EXISTS (SELECT 1 FROM pg_catalog.pg_partition_tree(c.oid) AS p JOIN pg_catalog.pg_class AS f ON f.oid = p.relid WHERE f.relkind = 'f'))::text,
-		COALESCE(rs.nspname, '')::text, COALESCE(r.relname, '')::text
-		FROM pg_catalog.pg_class AS c JOIN pg_catalog.pg_namespace AS s ON s.oid = c.relnamespace
-		LEFT JOIN pg_catalog.pg_class AS r ON c.relispartition AND r.oid = pg_catalog.pg_partition_root(c.oid)
-		LEFT JOIN pg_catalog.pg_namespace AS rs ON rs.oid = r.relnamespace
-		WHERE c.oid = to_regclass($1)::oid`, quoted)
+	rows, err := conn.Query(ctx, postgresTableQuery, quoted)
 	if err != nil {
 		return nil, err
 	}
@@ -98,23 +112,25 @@ func postgresTable(ctx context.Context, conn Queryer, n name) (*schema.Table, er
 	return t, nil
 }
 
+const postgresColumnQuery = `WITH RECURSIVE base AS (
+		SELECT a.attnum, a.atttypid AS typ, a.atttypmod AS mod, 0 AS depth FROM pg_catalog.pg_attribute AS a
+		WHERE a.attrelid = $1::text::oid AND a.attnum > 0 AND NOT a.attisdropped
+		UNION ALL
+		SELECT b.attnum, y.typbasetype, y.typtypmod, b.depth + 1 FROM base AS b JOIN pg_catalog.pg_type AS y ON y.oid = b.typ
+		WHERE y.typtype = 'd')
+	SELECT a.attname::text, y.typname::text, y.typtype::text, n.nspname::text, pg_catalog.format_type(b.typ, b.mod)::text,
+		b.depth::text, (NOT a.attnotnull)::text, a.attidentity::text, a.attgenerated::text, a.atthasdef::text,
+		COALESCE((SELECT NOT k.collisdeterministic FROM pg_catalog.pg_collation AS k WHERE k.oid = a.attcollation), false)::text,
+		(SELECT pg_catalog.pg_get_expr(d.adbin, d.adrelid) FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum)::text,
+		(SELECT n.nspname FROM pg_catalog.pg_operator AS o WHERE o.oprname = '=' AND o.oprleft = y.oid AND o.oprright = y.oid
+			AND o.oprnamespace = n.oid AND NOT pg_catalog.pg_operator_is_visible(o.oid) AND has_schema_privilege(n.oid, 'USAGE'))::text
+	FROM base AS b JOIN pg_catalog.pg_attribute AS a ON a.attrelid = $1::text::oid AND a.attnum = b.attnum
+	JOIN pg_catalog.pg_type AS y ON y.oid = b.typ AND y.typtype <> 'd' JOIN pg_catalog.pg_namespace AS n ON n.oid = y.typnamespace
+	ORDER BY a.attnum`
+
 // postgresColumns fills in the columns. Of a domain it takes the type beneath.
 func postgresColumns(ctx context.Context, conn Queryer, t *schema.Table) error {
-	rows, err := conn.Query(ctx, `WITH RECURSIVE base AS (
-			SELECT a.attnum, a.atttypid AS typ, a.atttypmod AS mod, 0 AS depth FROM pg_catalog.pg_attribute AS a
-			WHERE a.attrelid = $1::text::oid AND a.attnum > 0 AND NOT a.attisdropped
-			UNION ALL
-			SELECT b.attnum, y.typbasetype, y.typtypmod, b.depth + 1 FROM base AS b JOIN pg_catalog.pg_type AS y ON y.oid = b.typ
-			WHERE y.typtype = 'd')
-		SELECT a.attname::text, y.typname::text, y.typtype::text, n.nspname::text, pg_catalog.format_type(b.typ, b.mod)::text,
-			b.depth::text, (NOT a.attnotnull)::text, a.attidentity::text, a.attgenerated::text, a.atthasdef::text,
-			COALESCE((SELECT NOT k.collisdeterministic FROM pg_catalog.pg_collation AS k WHERE k.oid = a.attcollation), false)::text,
-			(SELECT pg_catalog.pg_get_expr(d.adbin, d.adrelid) FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum)::text,
-			(SELECT n.nspname FROM pg_catalog.pg_operator AS o WHERE o.oprname = '=' AND o.oprleft = y.oid AND o.oprright = y.oid
-				AND o.oprnamespace = n.oid AND NOT pg_catalog.pg_operator_is_visible(o.oid) AND has_schema_privilege(n.oid, 'USAGE'))::text
-		FROM base AS b JOIN pg_catalog.pg_attribute AS a ON a.attrelid = $1::text::oid AND a.attnum = b.attnum
-		JOIN pg_catalog.pg_type AS y ON y.oid = b.typ AND y.typtype <> 'd' JOIN pg_catalog.pg_namespace AS n ON n.oid = y.typnamespace
-		ORDER BY a.attnum`, postgresOID(t))
+	rows, err := conn.Query(ctx, postgresColumnQuery, postgresOID(t))
 	if err != nil {
 		return err
 	}
@@ -246,12 +262,13 @@ func postgresComposed(ctx context.Context, conn Queryer, t *schema.Table) error 
 	return nil
 }
 
+const postgresKeyQuery = `SELECT a.attname::text FROM pg_catalog.pg_index AS i
+	CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, place)
+	JOIN pg_catalog.pg_attribute AS a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
+	WHERE i.indrelid = $1::text::oid AND i.indisprimary AND k.place <= i.indnkeyatts ORDER BY k.place`
+
 func postgresKey(ctx context.Context, conn Queryer, t *schema.Table) error {
-	rows, err := conn.Query(ctx, `SELECT a.attname::text FROM pg_catalog.pg_index AS i
-		CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, place)
-		JOIN pg_catalog.pg_attribute AS a ON a.attrelid = i.indrelid AND a.attnum = k.attnum
-		WHERE i.indrelid = $1::text::oid AND i.indisprimary AND k.place <= i.indnkeyatts ORDER BY k.place`,
-		postgresOID(t))
+	rows, err := conn.Query(ctx, postgresKeyQuery, postgresOID(t))
 	if err != nil {
 		return err
 	}
@@ -277,22 +294,24 @@ func postgresAdoptKey(ctx context.Context, conn Queryer, t *schema.Table) error 
 	return err
 }
 
+const postgresUnprovenQuery = `SELECT k.conname::text, a.attname::text, CASE k.contype
+		WHEN 'c' THEN '(' || pg_get_expr(k.conbin, k.conrelid) || ') IS FALSE'
+		WHEN 'n' THEN format('%I IS NULL', a.attname)
+		ELSE (SELECT string_agg(format('"qiao:row".%I IS NOT NULL', h.attname), ' AND ') || format(' AND NOT EXISTS (SELECT 1 FROM %I.%I AS r WHERE ', n.nspname, c.relname)
+			|| string_agg(format('r.%I = "qiao:row".%I', b.attname, h.attname), ' AND ') || ')'
+			FROM unnest(k.conkey, k.confkey) AS f (here, there) JOIN pg_catalog.pg_attribute AS h ON h.attrelid = k.conrelid AND h.attnum = f.here
+			JOIN pg_catalog.pg_attribute AS b ON b.attrelid = k.confrelid AND b.attnum = f.there) END
+	FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_attribute AS a ON a.attrelid = k.conrelid AND a.attnum = ANY (k.conkey)
+	LEFT JOIN pg_catalog.pg_class AS c ON c.oid = k.confrelid LEFT JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
+	WHERE k.conrelid = $1::text::oid AND NOT k.convalidated AND k.contype IN ('c', 'n', 'f')
+	AND COALESCE(to_jsonb(k) ->> 'conenforced', 'true') = 'true' AND COALESCE(to_jsonb(k) ->> 'conperiod', 'false') = 'false'
+	AND (k.contype <> 'f' OR has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
+	ORDER BY k.oid, a.attnum`
+
 // postgresUnproven reads the constraints that were added with NOT VALID. Left out are those of a period, and foreign keys to rows that
 // the user does not see.
 func postgresUnproven(ctx context.Context, conn Queryer, t *schema.Table) (all []schema.Constraint, err error) {
-	rows, err := conn.Query(ctx, `SELECT k.conname::text, a.attname::text, CASE k.contype
-			WHEN 'c' THEN '(' || pg_get_expr(k.conbin, k.conrelid) || ') IS FALSE'
-			WHEN 'n' THEN format('%I IS NULL', a.attname)
-			ELSE (SELECT string_agg(format('"qiao:row".%I IS NOT NULL', h.attname), ' AND ') || format(' AND NOT EXISTS (SELECT 1 FROM %I.%I AS r WHERE ', n.nspname, c.relname)
-				|| string_agg(format('r.%I = "qiao:row".%I', b.attname, h.attname), ' AND ') || ')'
-				FROM unnest(k.conkey, k.confkey) AS f (here, there) JOIN pg_catalog.pg_attribute AS h ON h.attrelid = k.conrelid AND h.attnum = f.here
-				JOIN pg_catalog.pg_attribute AS b ON b.attrelid = k.confrelid AND b.attnum = f.there) END
-		FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_attribute AS a ON a.attrelid = k.conrelid AND a.attnum = ANY (k.conkey)
-		LEFT JOIN pg_catalog.pg_class AS c ON c.oid = k.confrelid LEFT JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
-		WHERE k.conrelid = $1::text::oid AND NOT k.convalidated AND k.contype IN ('c', 'n', 'f')
-		AND COALESCE(to_jsonb(k) ->> 'conenforced', 'true') = 'true' AND COALESCE(to_jsonb(k) ->> 'conperiod', 'false') = 'false'
-		AND (k.contype <> 'f' OR has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid))
-		ORDER BY k.oid, a.attnum`, postgresOID(t))
+	rows, err := conn.Query(ctx, postgresUnprovenQuery, postgresOID(t))
 	if err != nil {
 		return nil, err
 	}

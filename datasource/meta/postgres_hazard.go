@@ -21,6 +21,9 @@ const (
 // postgresRules are the rewrite rules by their event.
 var postgresRules = map[string]schema.Hazard{"2": {Update: true}, "3": {Insert: true, Delete: true}, "4": {Insert: true, Delete: true}}
 
+const postgresRuleQuery = `SELECT rulename::text, ev_type::text FROM pg_catalog.pg_rewrite
+	WHERE ev_class = $1::text::oid AND ev_enabled <> 'D' ORDER BY 1`
+
 func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]schema.Hazard, error) {
 	oid := postgresOID(t)
 	triggers, err := postgresTriggers(ctx, conn, t)
@@ -28,8 +31,7 @@ func postgresHazards(ctx context.Context, conn Queryer, t *schema.Table) ([]sche
 		return nil, err
 	}
 	hazards := triggerHazards(t, triggers)
-	rows, err := conn.Query(ctx, `SELECT rulename::text, ev_type::text FROM pg_catalog.pg_rewrite
-		WHERE ev_class = $1::text::oid AND ev_enabled <> 'D' ORDER BY 1`, oid)
+	rows, err := conn.Query(ctx, postgresRuleQuery, oid)
 	if err != nil {
 		return nil, err
 	}

@@ -12,17 +12,19 @@ import (
 // policyCommands are the letters of the commands to which a policy applies.
 var policyCommands = map[string]string{"r": "SELECT", "a": "INSERT", "w": "UPDATE", "d": "DELETE"}
 
+const postgresPolicyQuery = `SELECT p.polname::text, COALESCE(p.polcmd, '')::text, COALESCE(p.polpermissive, false)::text,
+	concat_ws(' ', pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid), (SELECT string_agg(pg_get_functiondef(f.oid), ' ')
+		FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_proc AS f ON f.oid = d.refobjid AND f.prokind = 'f'
+		WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass))::text,
+	pg_get_expr(p.polqual, p.polrelid), pg_get_expr(COALESCE(p.polwithcheck, p.polqual), p.polrelid)
+	FROM (SELECT $1::text::oid AS oid) AS t LEFT JOIN pg_catalog.pg_policy AS p ON p.polrelid = t.oid
+		AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
+	WHERE row_security_active(t.oid) ORDER BY 1`
+
 // postgresPolicies looks at the row-level security that applies to the connection's user:
 // a rollback runs on another connection, and has to see the same rows there.
 func postgresPolicies(ctx context.Context, conn Queryer, t *schema.Table) error {
-	rows, err := conn.Query(ctx, `SELECT p.polname::text, COALESCE(p.polcmd, '')::text, COALESCE(p.polpermissive, false)::text,
-		concat_ws(' ', pg_get_expr(p.polqual, p.polrelid), pg_get_expr(p.polwithcheck, p.polrelid), (SELECT string_agg(pg_get_functiondef(f.oid), ' ')
-			FROM pg_catalog.pg_depend AS d JOIN pg_catalog.pg_proc AS f ON f.oid = d.refobjid AND f.prokind = 'f'
-			WHERE d.classid = 'pg_policy'::regclass AND d.objid = p.oid AND d.refclassid = 'pg_proc'::regclass))::text,
-		pg_get_expr(p.polqual, p.polrelid), pg_get_expr(COALESCE(p.polwithcheck, p.polqual), p.polrelid)
-		FROM (SELECT $1::text::oid AS oid) AS t LEFT JOIN pg_catalog.pg_policy AS p ON p.polrelid = t.oid
-			AND EXISTS (SELECT 1 FROM unnest(p.polroles) AS r WHERE r = 0 OR pg_has_role(r, 'USAGE'))
-		WHERE row_security_active(t.oid) ORDER BY 1`, postgresOID(t))
+	rows, err := conn.Query(ctx, postgresPolicyQuery, postgresOID(t))
 	if err != nil || len(rows) == 0 {
 		return err
 	}

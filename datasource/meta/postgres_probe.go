@@ -47,15 +47,17 @@ const postgresLock = `CASE WHEN has_table_privilege(c.oid, 'UPDATE, DELETE') THE
 	ELSE (SELECT format('EXPLAIN UPDATE ONLY %s SET %I = DEFAULT WHERE false', $1::text, attname) FROM pg_catalog.pg_attribute
 		WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND has_column_privilege(c.oid, attnum, 'UPDATE') LIMIT 1) END`
 
-func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
+func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	quoted := schema.PostgreSQL.QuoteTable(n.schema, n.table)
 	// One query takes the conditions and the first answer, so that no migration comes between them.
 	columns := []string{"c.oid::text", postgresLock, "concat(" + postgresClass + ")"}
 	for _, part := range postgresParts {
 		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.indicator+") END")
 	}
-	rows, err := conn.Query(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
-		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", quoted)
+	first := request{"SELECT " + strings.Join(columns, ", ") + ", " + PostgresSession +
+		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", []any{quoted}}
+	conn.expect(first) // a batch can carry BEGIN
+	rows, err := first.run(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +81,10 @@ func postgresWatch(ctx context.Context, conn Queryer, n name) (*watch, error) {
 		need: NeedReferences, digest: postgresDigest,
 		query: "SELECT concat(" + postgresVersions + "pg_class AS x WHERE oid = " + postgresReferring + "), " +
 			postgresVersions + "pg_attribute AS x WHERE attnum > 0 AND attrelid = " + postgresReferring + "))" + from,
+	}
+	if readAhead {
+		conn.expect(request{sql: referring.query})
+		conn.expect(postgresReads(quoted, oid)...)
 	}
 	return &watch{
 		name: n, lock: r.text(1), indicators: []*indicator{table, referring}, session: r.text(len(columns)),

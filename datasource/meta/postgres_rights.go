@@ -7,13 +7,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
+const postgresRightsQuery = `SELECT current_user::text, has_table_privilege(t.oid, 'DELETE')::text, has_any_column_privilege(t.oid, 'UPDATE')::text,
+	has_table_privilege(t.oid, 'SELECT')::text,
+	COALESCE((SELECT string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) FROM pg_catalog.pg_attribute AS a
+		WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND NOT has_column_privilege(t.oid, a.attnum, 'INSERT')), '')::text
+	FROM (SELECT to_regclass($1)::oid AS oid) AS t`
+
 func postgresRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Hazard, err error) {
 	table := schema.PostgreSQL.QuoteTable(n.schema, n.table)
-	rows, err := conn.Query(ctx, `SELECT current_user::text, has_table_privilege(t.oid, 'DELETE')::text, has_any_column_privilege(t.oid, 'UPDATE')::text,
-		has_table_privilege(t.oid, 'SELECT')::text,
-		COALESCE((SELECT string_agg(quote_ident(a.attname), ', ' ORDER BY a.attnum) FROM pg_catalog.pg_attribute AS a
-			WHERE a.attrelid = t.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = '' AND NOT has_column_privilege(t.oid, a.attnum, 'INSERT')), '')::text
-		FROM (SELECT to_regclass($1)::oid AS oid) AS t`, table)
+	rows, err := conn.Query(ctx, postgresRightsQuery, table)
 	if err != nil {
 		return nil, err
 	}

@@ -14,11 +14,15 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// mysqlForeignKey is a foreign key with the name of its constraint, as text and in hexadecimal. Names are compared in
-// that form, because MariaDB's catalogue ignores case and accents, and a connection's character set may lack characters.
+// mysqlForeignKey is a foreign key with the name of its constraint. Names are compared in
+// hexadecimal, because MariaDB's catalogue ignores case and accents, and a connection's character set may lack characters.
 type mysqlForeignKey struct {
 	schema.Reference
-	name, hex string
+	name string
+	// id is its schema, table and name in hexadecimal.
+	id [3]string
+	// known means that its rules have been read.
+	known bool
 }
 
 // mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. A key whose rules or rows cannot be read is a
@@ -38,12 +42,11 @@ func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Ta
 	if err != nil {
 		return nil, nil, err
 	}
+	if err := mysqlRules(ctx, prefetching(conn), n, keys); err != nil {
+		return nil, nil, err
+	}
 	for _, key := range keys {
-		found, err := key.readRules(ctx, conn)
-		if err != nil {
-			return nil, nil, err
-		}
-		if found {
+		if key.known {
 			references = append(references, key.Reference)
 			continue
 		}
@@ -62,13 +65,17 @@ func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Ta
 	return references, hazards, nil
 }
 
+func mysqlForeignKeyQuery(databases string) string {
+	return `SELECT HEX(table_schema), HEX(table_name), HEX(constraint_name), constraint_name,
+		IF(HEX(table_schema) = HEX(DATABASE()), '', table_schema), table_name, column_name, referenced_column_name
+		FROM information_schema.key_column_usage WHERE referenced_table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?
+		AND ` + databases + ` ORDER BY 1, 3, 2, ordinal_position`
+}
+
 // mysqlForeignKeys lists the keys without their rules. They may be in any database of the server, so MariaDB opens all tables
 // for this query, and would do so once more for a join.
 func mysqlForeignKeys(ctx context.Context, conn Queryer, n name, databases string) (keys []mysqlForeignKey, err error) {
-	rows, err := mysqlScan(ctx, conn, `SELECT HEX(table_schema), HEX(table_name), HEX(constraint_name), constraint_name,
-		IF(HEX(table_schema) = HEX(DATABASE()), '', table_schema), table_name, column_name, referenced_column_name
-		FROM information_schema.key_column_usage WHERE referenced_table_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?
-		AND `+databases+` ORDER BY 1, 3, 2, ordinal_position`, tableArgs(n)...)
+	rows, err := mysqlScan(ctx, conn, mysqlForeignKeyQuery(databases), tableArgs(n)...)
 	if err != nil {
 		return nil, err
 	}
@@ -76,7 +83,7 @@ func mysqlForeignKeys(ctx context.Context, conn Queryer, n name, databases strin
 	for _, row := range rows {
 		r := record{values: row}
 		if id := [3]string{r.text(0), r.text(1), r.text(2)}; id != last {
-			keys, last = append(keys, mysqlForeignKey{schema.Reference{Schema: r.text(4), Table: r.text(5)}, r.text(3), r.text(2)}), id
+			keys, last = append(keys, mysqlForeignKey{Reference: schema.Reference{Schema: r.text(4), Table: r.text(5)}, name: r.text(3), id: id}), id
 		}
 		column, to := r.text(6), r.text(7)
 		if r.err != nil {
@@ -87,6 +94,8 @@ func mysqlForeignKeys(ctx context.Context, conn Queryer, n name, databases strin
 	}
 	return keys, nil
 }
+
+const showWarnings = "SHOW WARNINGS"
 
 // mysqlScan runs a query of information_schema that opens many tables. For a session that holds locks, MariaDB and
 // MySQL 5.7 leave out those that DDL has locked, with a warning. The query is then repeated for a moment, until each
@@ -104,7 +113,7 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 				all, seen[id] = append(all, row), true
 			}
 		}
-		warnings, err := conn.Query(ctx, "SHOW WARNINGS")
+		warnings, err := conn.Query(ctx, showWarnings)
 		if err != nil && !mysqlRefused(err) {
 			return nil, err
 		}
@@ -126,19 +135,82 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 	}
 }
 
-// readRules finds what the key does ON DELETE and ON UPDATE.
-func (k *mysqlForeignKey) readRules(ctx context.Context, conn Queryer) (found bool, err error) {
-	rows, err := unlimited{conn}.Query(ctx, `SELECT delete_rule, update_rule FROM information_schema.referential_constraints
-		WHERE constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? AND HEX(constraint_name) = ?`, k.Schema, k.Table, k.hex)
+// mysqlAllRulesQuery lists the rules of the keys that refer to a table. It returns nothing before MySQL 8.0 and on
+// MariaDB, which would open all tables for it.
+const mysqlAllRulesQuery = `SELECT HEX(constraint_schema), HEX(table_name), HEX(constraint_name), delete_rule, update_rule
+	FROM information_schema.referential_constraints WHERE 0 /*!80000 + 1 */
+	AND unique_constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND referenced_table_name = ?` + noLimit
+
+// mysqlRules finds what the keys do ON DELETE and ON UPDATE. Each source is asked about all remaining keys at once.
+func mysqlRules(ctx context.Context, conn *prefetcher, n name, keys []mysqlForeignKey) error {
+	all := map[[3]string]*record{}
+	for _, row := range conn.peek(request{mysqlAllRulesQuery, tableArgs(n)}) {
+		r := &record{values: row}
+		all[[3]string{r.text(0), r.text(1), r.text(2)}] = r
+	}
+	var unlisted, hidden, acting []*mysqlForeignKey
+	for i := range keys {
+		if k, r := &keys[i], all[keys[i].id]; r != nil {
+			k.OnDelete, k.OnUpdate = action(r.text(3)), action(r.text(4))
+			k.known = r.err == nil
+		} else {
+			unlisted = append(unlisted, k)
+		}
+	}
+	err := askAbout(ctx, conn, unlisted, (*mysqlForeignKey).rulesQuery, func(k *mysqlForeignKey, rows [][]any) {
+		if len(rows) == 0 { // MariaDB shows them there only to users who may write to the whole database
+			hidden = append(hidden, k)
+			return
+		}
+		r := firstRow(rows)
+		k.OnDelete, k.OnUpdate = action(r.text(0)), action(r.text(1))
+		k.known = r.err == nil
+	})
 	if err != nil {
-		return false, err
+		return err
 	}
-	if len(rows) == 0 { // MariaDB shows them there only to users who may write to the whole database
-		return k.readDefinition(ctx, conn)
+	err = askAbout(ctx, conn, hidden, (*mysqlForeignKey).definitionQuery, func(k *mysqlForeignKey, rows [][]any) {
+		if !k.parseRules(firstRow(rows).text(1)) {
+			return
+		}
+		if k.known = k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction; !k.known {
+			acting = append(acting, k)
+		}
+	})
+	if err != nil {
+		return err
 	}
-	r := record{values: rows[0]}
-	k.OnDelete, k.OnUpdate = action(r.text(0)), action(r.text(1))
-	return true, r.err
+	// Any right shows the definition. A key with an action counts only if the user may read its rows.
+	return askAbout(ctx, conn, acting, (*mysqlForeignKey).rowsQuery, func(k *mysqlForeignKey, _ [][]any) { k.known = true })
+}
+
+// askAbout runs a query for each key, and passes the rows to use unless the key's table is hidden from the user.
+func askAbout(ctx context.Context, conn *prefetcher, keys []*mysqlForeignKey, query func(*mysqlForeignKey) request, use func(*mysqlForeignKey, [][]any)) error {
+	for _, k := range keys {
+		conn.expect(query(k))
+	}
+	for _, k := range keys {
+		if rows, err := query(k).run(ctx, conn); err == nil {
+			use(k, rows)
+		} else if unlessHidden(err) != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (k *mysqlForeignKey) rulesQuery() request {
+	return request{`SELECT delete_rule, update_rule FROM information_schema.referential_constraints
+		WHERE constraint_schema = COALESCE(NULLIF(?, ''), DATABASE()) AND table_name = ? AND HEX(constraint_name) = ?` + noLimit,
+		[]any{k.Schema, k.Table, k.id[2]}}
+}
+
+func (k *mysqlForeignKey) definitionQuery() request {
+	return request{sql: "SHOW CREATE TABLE " + schema.MySQL.QuoteTable(k.Schema, k.Table)}
+}
+
+func (k *mysqlForeignKey) rowsQuery() request {
+	return request{sql: "SELECT * FROM " + schema.MySQL.QuoteTable(k.Schema, k.Table) + " LIMIT 0"}
 }
 
 // unlessHidden drops the errors of a table that the user may not read, or that is not there under its name.
@@ -150,32 +222,21 @@ func unlessHidden(err error) error {
 	return err
 }
 
-// readDefinition takes the rules from the table's definition, in which each constraint has a line. A key with an action
-// counts as found only if the user may read its rows.
-func (k *mysqlForeignKey) readDefinition(ctx context.Context, conn Queryer) (found bool, err error) {
-	table := schema.MySQL.QuoteTable(k.Schema, k.Table)
-	rows, err := conn.Query(ctx, "SHOW CREATE TABLE "+table)
-	if err != nil || len(rows) == 0 {
-		return false, unlessHidden(err)
-	}
+// parseRules takes the rules from the table's definition, in which each constraint has a line.
+func (k *mysqlForeignKey) parseRules(definition string) (found bool) {
 	// The session's settings decide whether and how the name is quoted.
 	names := []string{schema.MySQL.Quote(k.name), `"` + strings.ReplaceAll(k.name, `"`, `""`) + `"`, k.name}
-	r := record{values: rows[0]}
-	for line := range strings.Lines(r.text(1)) {
+	for line := range strings.Lines(definition) {
 		if !slices.ContainsFunc(names, func(name string) bool { return strings.HasPrefix(line, "  CONSTRAINT "+name+" FOREIGN KEY (") }) {
 			continue
 		}
 		rules := definedRules.FindStringSubmatch(line)
 		if rules == nil || found { // a second key has a name that reads the same in this character set
-			return false, nil
+			return false
 		}
 		k.OnDelete, k.OnUpdate, found = action(rules[1]), action(rules[2]), true
 	}
-	if r.err != nil || k.OnDelete == schema.NoAction && k.OnUpdate == schema.NoAction {
-		return found, r.err
-	}
-	_, err = conn.Query(ctx, "SELECT * FROM "+table+" LIMIT 0") // any right shows the definition
-	return err == nil, unlessHidden(err)
+	return found
 }
 
 // definedRules is the end of a foreign key's line.

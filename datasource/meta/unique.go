@@ -26,10 +26,10 @@ const (
 		WHERE l."unique" = 1 AND x.key = 1 ORDER BY l.name, x.seqno`
 	// A default that is new for each row does not matter.
 	postgresUnique = `SELECT (SELECT c.relname::text FROM pg_catalog.pg_class AS c WHERE c.oid = i.indexrelid), COALESCE(a.attname, '')::text, '',
-		(SELECT COUNT(*) FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = i.indrelid AND d.adnum = k.attnum AND pg_get_expr(d.adbin, d.adrelid) !~* 'nextval|uuid|random'),
+		(SELECT COUNT(*)::text FROM pg_catalog.pg_attrdef AS d WHERE d.adrelid = i.indrelid AND d.adnum = k.attnum AND pg_get_expr(d.adbin, d.adrelid) !~* 'nextval|uuid|random'),
 		COALESCE(pg_get_expr(i.indpred, i.indrelid), '')::text,
-		CASE WHEN a.attname IS NULL THEN pg_get_indexdef(i.indexrelid, k.place::int, true) ELSE '' END::text, 0,
-		CASE WHEN to_jsonb(i) ->> 'indnullsnotdistinct' = 'true' THEN 1 ELSE 0 END
+		CASE WHEN a.attname IS NULL THEN pg_get_indexdef(i.indexrelid, k.place::int, true) ELSE '' END::text, '0',
+		CASE WHEN to_jsonb(i) ->> 'indnullsnotdistinct' = 'true' THEN '1' ELSE '0' END
 		FROM pg_catalog.pg_index AS i CROSS JOIN LATERAL unnest(i.indkey::int2[]) WITH ORDINALITY AS k(attnum, place)
 		LEFT JOIN pg_catalog.pg_attribute AS a ON a.attrelid = i.indrelid AND a.attnum = k.attnum AND k.attnum > 0
 		WHERE i.indrelid = $1::text::oid AND i.indisunique AND k.place <= i.indnkeyatts ORDER BY i.indexrelid, k.place`

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -12,45 +11,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
-
-// catalog answers questions about the schema. Where they depend on the transaction's snapshot, it asks on another
-// connection. The answers might be old otherwise, and the snapshot might start before the program has waited for a lock.
-type catalog struct{ conn *Conn }
-
-func (q catalog) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
-	c := q.conn
-	// EXPLAIN takes no snapshot, but waits for migrations, which may be waiting for this transaction.
-	own := strings.HasPrefix(query, "EXPLAIN") || strings.HasPrefix(query, "SHOW SESSION")
-	if c.caps.CatalogSnapshots && c.tx != nil && c.state.path == "" && !own {
-		if rows, err := (&outside{source: c.source}).Query(ctx, query, args...); err == nil { // the server may allow no further connection
-			return rows, nil
-		}
-		c.tx.readCatalog = true
-	}
-	return c.session.Query(ctx, query, args...)
-}
-
-// outside asks on another connection, in a transaction so that no proxy asks a replica.
-type outside struct {
-	source *Source
-	// path is the session whose view of the catalogue is wanted.
-	path   string
-	failed bool
-}
-
-func (q *outside) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
-	err = q.source.Side.Try(ctx, func(s dialect.Session) (err error) {
-		if d, ok := q.source.Dialect.(dialect.SessionSwitcher); ok && q.path != "" {
-			if _, err := d.Switch(ctx, s, "", nil, d.Recorded(q.path, new(schema.Table))); err != nil {
-				return err
-			}
-		}
-		rows, err = s.Query(ctx, query, args...)
-		return err
-	})
-	q.failed = q.failed || err != nil
-	return rows, err
-}
 
 // resolve looks up the relations that the statement's plan depends on.
 func (s *step) resolve(ctx context.Context) (map[plan.Name]plan.Relation, error) {
