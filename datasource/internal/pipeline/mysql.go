@@ -3,7 +3,6 @@ package pipeline
 import (
 	"context"
 	"database/sql/driver"
-	"encoding/hex"
 	"errors"
 	"io"
 	"slices"
@@ -64,21 +63,18 @@ type resultSet struct{ driver.Rows }
 func (resultSet) Close() error { return nil }
 
 const (
-	// maxWritten bounds the bytes that are written into a text, at twice their length.
+	// maxWritten bounds the bytes that are written into a text, at up to twice their length.
 	maxWritten = 64 << 10
 	// maxInlined bounds a statement with its arguments, so that a batch fits into minPacket. The driver splits long
 	// arguments over several packets, but not a text.
 	maxInlined, minPacket = 3 * maxWritten, 1 << 20
 )
 
-// hexadecimal are bytes that are written as such.
-type hexadecimal []byte
-
 func (c scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
 	args := slices.Clone(last.Args)
 	for i, arg := range args {
 		if b, ok := arg.([]byte); ok && len(b) <= maxWritten {
-			args[i] = hexadecimal(b)
+			args[i] = blob(b)
 		}
 	}
 	text, ok := inlined(last.SQL, args)
@@ -115,8 +111,8 @@ func inlined(query string, args []any) (string, bool) {
 			b.WriteString(strconv.FormatInt(v, 10))
 		case uint64:
 			b.WriteString(strconv.FormatUint(v, 10))
-		case hexadecimal:
-			b.WriteString("x'" + hex.EncodeToString(v) + "'")
+		case blob:
+			b.WriteString(v.literal())
 		case string:
 			if strings.ContainsAny(v, "'\\;\x00") || expectsCount(before) {
 				return "", false
