@@ -40,16 +40,20 @@ func (t undoTable) Insert(_ context.Context, _ dialect.Session, values []any) (d
 // undo_log is empty after each vacuum, and a plan made then would go on scanning it while it fills with dead rows.
 const customPlan = "($1::text IS NOT NULL OR (SELECT count(*) FROM generate_series(1, 1000000)) > 0)"
 
-// Where passes the keys in arrays, so that a connection need not prepare a statement for each number of them.
+// Where passes several keys in arrays, so that a connection need not prepare a statement for each number of them.
+// Planning is most of the cost, so they are paired without a subquery.
 func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 	values := dialect.UndoArgs(keys)
+	if len(keys) == 1 {
+		return "xid = $1::text AND branch_id = $2::bigint AND " + customPlan, values
+	}
 	_, arrays := image.RowSet(make([]schema.Column, 2), len(keys), 1, func(row, column int) any { return values[2*row+column] })
 	indexed := "xid = ANY ($1::text::text[])"
 	if len(keys) <= 4 { // the index is searched for each combination
 		indexed += " AND branch_id = ANY ($2::text::bigint[])"
 	}
 	return indexed + " AND " + customPlan +
-		" AND ((xid, branch_id) IN (SELECT * FROM unnest($1::text::text[], $2::text::bigint[]))) IS TRUE", arrays // no join to plan
+		" AND array_positions($1::text::text[], xid::text) && array_positions($2::text::bigint[], branch_id)", arrays
 }
 
 func (t undoTable) Purge(limit int) string {
