@@ -31,8 +31,7 @@ func mysqlReads(n name) []request {
 	return slices.Concat([]request{
 		{mysqlTableQuery + noLimit, args}, {mysqlKeyQuery + noLimit, args}, {mysqlColumnQuery + noLimit, args},
 		{mysqlUnique + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
-		{mysqlForeignKeyQuery(anyDatabase) + noLimit, args}, {sql: showWarnings}, {mysqlAllRulesQuery, args},
-	}, grantQueries(n.schema))
+	}, mysqlReferenceReads(n, anyDatabase), grantQueries(n.schema))
 }
 
 // readMySQL reads a table of MySQL or MariaDB from information_schema.

@@ -21,6 +21,11 @@ import (
 const mysqlCounters = `SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_alter_table', 'Com_create_table', 'Com_drop_table',
 	'Com_rename_table', 'Open_table_definitions', 'Opened_table_definitions')`
 
+// mysqlCacheCounters returns the last two of mysqlCounters, from MySQL 8.0 on, for two thirds of the cost. The table needs
+// no privilege, and works while the Performance Schema is off.
+const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 /*!80000 FROM performance_schema.global_status
+	WHERE variable_name IN ('Open_table_definitions', 'Opened_table_definitions') */ LIMIT 2`
+
 // ManyTables is the size of a database from which scanning it may itself move those counters: the server's cache
 // holds 400 definitions at least.
 const ManyTables = 300
@@ -33,7 +38,8 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 	// From 8.0 on, information_schema is in InnoDB. MariaDB skips the comment, and a proxy may make up VERSION().
 	version := request{sql: "SELECT 0 /*!80000 + 1 */ LIMIT 1"}
 	// The first query of information_schema may start a snapshot, so it follows the indicators that ignore snapshots.
-	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: listings[0]}, request{sql: "SHOW TABLES"})
+	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: mysqlCacheCounters},
+		request{sql: listings[0]}, request{sql: "SHOW TABLES"})
 	conn.expect(grantQueries(n.schema)...)
 	if readAhead {
 		conn.expect(mysqlReads(n)...)
@@ -66,6 +72,10 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 	} else if err != nil {
 		return nil, err
 	}
+	cacheCounts, err := conn.Query(ctx, mysqlCacheCounters)
+	if unlessRefused(err) != nil {
+		return nil, err
+	}
 	for _, query := range listings {
 		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
 		if inInnoDB {
@@ -82,9 +92,13 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 	}
 	w.indicators = append(w.indicators, indirect...)
 	for _, s := range w.indicators {
-		if s.query == counters {
-			s.accept(s.digest(counts))
+		if s.query != counters {
+			continue
 		}
+		if s.need == NeedTable && counters == mysqlCounters && mysqlCacheActivity(cacheCounts) != "" {
+			s.query, s.wider, s.digest = mysqlCacheCounters, counters, mysqlCacheActivity
+		}
+		s.accept(s.digest(counts))
 	}
 	return w, nil
 }
@@ -174,6 +188,20 @@ func mysqlActivity(rows [][]any) string {
 	return digest(rows)
 }
 
+// mysqlCacheActivity is mysqlActivity for the counters of the cache alone, from either query.
+func mysqlCacheActivity(rows [][]any) string {
+	var counters [][]any
+	for _, row := range rows {
+		if r := (record{values: row}); strings.HasSuffix(r.text(0), "_table_definitions") {
+			counters = append(counters, []any{r.text(0), r.text(1)})
+		}
+	}
+	if len(counters) != 2 {
+		return ""
+	}
+	return digest(counters)
+}
+
 // mysqlStatements is mysqlActivity for the counters of DDL statements alone.
 func mysqlStatements(rows [][]any) string {
 	if len(rows) != 6 {
@@ -187,7 +215,7 @@ func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, erro
 	rows, err := conn.Query(ctx, query)
 	first := digest(rows)
 	return func(ctx context.Context, conn Queryer, _ *schema.Table) (bool, error) {
-		rows, err := conn.Query(ctx, query)
+		rows, err := prefetching(conn).batched(ctx, query)
 		return digest(rows) == first, err
 	}, err
 }
@@ -195,7 +223,9 @@ func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, erro
 // sameReferences returns a check of the foreign keys that refer to a table from some databases.
 func sameReferences(n name, databases string) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
-		found, hazards, err := mysqlReferencesFrom(ctx, conn, n, t, databases)
+		ahead := prefetching(conn)
+		ahead.expect(mysqlReferenceReads(n, databases)...)
+		found, hazards, err := mysqlReferencesFrom(ctx, ahead, n, t, databases)
 		if err != nil {
 			return false, err
 		}

@@ -21,7 +21,7 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 	r := record{values: rows[0]}
 	user, table := r.text(0), schema.MySQL.QuoteTable(n.schema, n.table)
 	insert, update := r.text(1), r.text(2)
-	mayDelete, maySelect := rightsTrials(n, r.text(3))
+	maySelect, mayDelete := rightsTrials(n, r.text(3))
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -52,9 +52,9 @@ func mysqlRights(ctx context.Context, conn Queryer, n name) (hazards []schema.Ha
 
 // rightsTrials returns queries that fail without a right. The catalogue shows neither the right to delete nor columns
 // without any right. The conditions satisfy sql_safe_updates.
-func rightsTrials(n name, column string) (mayDelete, maySelect request) {
+func rightsTrials(n name, column string) (maySelect, mayDelete request) {
 	from := " FROM " + schema.MySQL.QuoteTable(n.schema, n.table) + " WHERE " + schema.MySQL.Quote(column) + " IS NULL LIMIT 1"
-	return request{sql: "EXPLAIN DELETE" + from}, request{sql: "EXPLAIN SELECT *" + from}
+	return request{sql: "EXPLAIN SELECT *" + from}, request{sql: "EXPLAIN DELETE" + from}
 }
 
 // expectRights announces the trials of mysqlRights.

@@ -12,21 +12,24 @@ import (
 // place, which keeps their versions. xmax reveals to an old snapshot that a row has been replaced since.
 const (
 	postgresVersions = `ARRAY(SELECT ARRAY[x.xmin, x.xmax] FROM pg_catalog.`
+	// postgresIndexed is c.oid for a search that must use an index. The planner would scan a catalogue of a few hundred rows,
+	// which doubles the cost of a probe. It charges for the second argument at each row, although that is never evaluated.
+	postgresIndexed = `COALESCE(c.oid, pg_catalog.length(pg_catalog.to_tsvector(c.oid::text))::oid)`
 	// postgresTree lists the partitions without locking them, as pg_partition_tree would.
 	postgresTree = `ANY (ARRAY(WITH RECURSIVE p (oid) AS (SELECT c.oid UNION ALL
 		SELECT i.inhrelid FROM p JOIN pg_catalog.pg_inherits AS i ON i.inhparent = p.oid) SELECT oid FROM p))`
 	// A foreign key has triggers on the table that it refers to, and these are indexed by table.
-	postgresReferring = `ANY (ARRAY(SELECT tgconstrrelid FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid))`
+	postgresReferring = `ANY (ARRAY(SELECT tgconstrrelid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `))`
 )
 
 // postgresParts are the parts of the indicator. A table c pays only for those whose condition holds. No condition becomes
 // true without a change in another part.
 var postgresParts = []struct{ when, indicator string }{
 	{"true", postgresVersions + `pg_attribute AS x WHERE attrelid = c.oid AND attnum > 0)`},
-	{"true", postgresVersions + `pg_index AS x WHERE indrelid = c.oid AND indisunique)`},
-	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = c.oid)`},
+	{"true", postgresVersions + `pg_index AS x WHERE indrelid = ` + postgresIndexed + ` AND indisunique)`},
+	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = ` + postgresIndexed + `)`},
 	{"EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal)", postgresVersions +
-		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid)))`},
+		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `)))`},
 	{"c.relhasrules", postgresVersions + `pg_rewrite AS x WHERE ev_class = c.oid)`},
 	{"c.relrowsecurity", postgresVersions + `pg_policy AS x WHERE polrelid = c.oid)`},
 	{"EXISTS (SELECT FROM pg_catalog.pg_constraint WHERE conrelid = c.oid AND NOT convalidated)",
@@ -54,10 +57,8 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	for _, part := range postgresParts {
 		columns = append(columns, "CASE WHEN "+part.when+" THEN concat("+part.indicator+") END")
 	}
-	first := request{"SELECT " + strings.Join(columns, ", ") + ", " + PostgresSession +
-		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", []any{quoted}}
-	conn.expect(first) // a batch can carry BEGIN
-	rows, err := first.run(ctx, conn)
+	rows, err := conn.batched(ctx, "SELECT "+strings.Join(columns, ", ")+", "+PostgresSession+
+		" FROM pg_catalog.pg_class AS c WHERE c.oid = to_regclass($1::text)::oid", quoted)
 	if err != nil {
 		return nil, err
 	}

@@ -9,8 +9,8 @@ import (
 // maxBatch bounds the queries of one round trip, so that they fit into any packet.
 const maxBatch = 64
 
-// batcher is a Queryer that can run several queries, in order, in one round trip. After errors.ErrUnsupported it has
-// run none.
+// batcher is a Queryer that can run several queries, in order, in one round trip. With an error it may return the
+// answers to those before the one that failed. errors.ErrUnsupported means that they have to run singly.
 type batcher interface {
 	QueryBatch(ctx context.Context, queries []string, args [][]any) ([][][]any, error)
 }
@@ -29,13 +29,20 @@ func (r request) run(ctx context.Context, conn Queryer) ([][]any, error) {
 	return conn.Query(ctx, r.sql, r.args...)
 }
 
+type response struct {
+	request
+	rows [][]any
+	err  error
+}
+
+func (r request) answeredBy(a response) bool { return r.equal(a.request) }
+
 // prefetcher lets code that runs one query at a time share round trips. The code announces its queries with expect,
 // and they all go out when it runs one of them. Each answer is used once. A wrong announcement costs only time.
 type prefetcher struct {
-	conn              Queryer
-	expected, fetched []request
-	// answers has the rows for each of fetched.
-	answers [][][]any
+	conn     Queryer
+	expected []request
+	fetched  []response
 	// overtaken is set once a query has run after others whose answers were still unused.
 	overtaken bool
 }
@@ -57,10 +64,10 @@ func (p *prefetcher) expect(requests ...request) {
 func (p *prefetcher) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
 	r := request{query, args}
 	for {
-		if i := slices.IndexFunc(p.fetched, r.equal); i >= 0 {
-			rows := p.answers[i]
-			p.fetched, p.answers = slices.Delete(p.fetched, i, i+1), slices.Delete(p.answers, i, i+1)
-			return rows, nil
+		if i := slices.IndexFunc(p.fetched, r.answeredBy); i >= 0 {
+			a := p.fetched[i]
+			p.fetched = slices.Delete(p.fetched, i, i+1)
+			return a.rows, a.err
 		}
 		p.overtaken = p.overtaken || len(p.fetched) > 0
 		if !slices.ContainsFunc(p.expected, r.equal) {
@@ -72,8 +79,7 @@ func (p *prefetcher) Query(ctx context.Context, query string, args ...any) ([][]
 	}
 }
 
-// fetch sends the next batch. If the server refuses a query, all are left to run singly, so that the refusal reaches
-// the code that knows what it means.
+// fetch sends the next batch. A refusal is kept as the answer to its query, for the code that knows what it means.
 func (p *prefetcher) fetch(ctx context.Context) error {
 	batch := p.expected[:min(len(p.expected), maxBatch)]
 	queries, args := make([]string, len(batch)), make([][]any, len(batch))
@@ -81,20 +87,32 @@ func (p *prefetcher) fetch(ctx context.Context) error {
 		queries[i], args[i] = r.sql, r.args
 	}
 	answers, err := p.conn.(batcher).QueryBatch(ctx, queries, args)
-	if err == nil {
-		p.expected, p.fetched, p.answers = p.expected[len(batch):], append(p.fetched, batch...), append(p.answers, answers...)
+	if !errors.Is(err, errors.ErrUnsupported) && unlessRefused(err) != nil {
+		return err
+	}
+	if err != nil && (len(answers) == 0 || len(answers) == len(batch)) { // a proxy may have refused the batch as a whole
+		p.expected = nil
 		return nil
 	}
-	if p.expected = nil; errors.Is(err, errors.ErrUnsupported) {
-		return nil
+	for i, rows := range answers {
+		p.fetched = append(p.fetched, response{request: batch[i], rows: rows})
 	}
-	return unlessRefused(err)
+	if p.expected = p.expected[len(answers):]; err != nil {
+		p.fetched, p.expected = append(p.fetched, response{request: p.expected[0], err: err}), p.expected[1:]
+	}
+	return nil
+}
+
+// batched runs a query as a batch of one, which saves the round trips of BEGIN or COMMIT.
+func (p *prefetcher) batched(ctx context.Context, query string, args ...any) ([][]any, error) {
+	p.expect(request{query, args})
+	return p.Query(ctx, query, args...)
 }
 
 // peek returns an answer that has been fetched, or nil, and does not use it up.
 func (p *prefetcher) peek(r request) [][]any {
-	if i := slices.IndexFunc(p.fetched, r.equal); i >= 0 {
-		return p.answers[i]
+	if i := slices.IndexFunc(p.fetched, r.answeredBy); i >= 0 {
+		return p.fetched[i].rows
 	}
 	return nil
 }
@@ -102,6 +120,6 @@ func (p *prefetcher) peek(r request) [][]any {
 // barrier drops the unused answers if a later query has overtaken them.
 func (p *prefetcher) barrier() {
 	if p.overtaken {
-		p.fetched, p.answers, p.overtaken = nil, nil, false
+		p.fetched, p.overtaken = nil, false
 	}
 }

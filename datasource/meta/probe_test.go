@@ -518,3 +518,20 @@ func TestNeedOf(t *testing.T) {
 	assert.Equal(t, meta.NeedReferences, meta.NeedOf(table, false, []string{"n"}))
 	assert.Equal(t, meta.NeedTable, meta.NeedOf(table, false, nil))
 }
+
+func TestProbesOfPostgresDoNotScanAllIndexes(t *testing.T) {
+	w := watchPostgres(t)
+	plan, err := w.db.Query(t.Context(), "EXPLAIN "+w.cache.Probe(w.current(meta.NeedTable), meta.NeedTable).Queries[0])
+	require.NoError(t, err)
+	assert.NotContains(t, fmt.Sprint(plan), "Seq Scan on pg_index")
+}
+
+func TestProbesOfMySQLReadTheCountersOnce(t *testing.T) {
+	w := newWatched(t, schema.MySQL, "mysql", testenv.MySQL(t))
+	w.as("SELECT, INSERT, UPDATE, DELETE ON acct")
+	for need, source := range map[meta.Need]string{meta.NeedTable: "performance_schema", meta.NeedReferences: "SHOW GLOBAL"} {
+		queries := w.cache.Probe(w.cached(), need).Queries
+		require.Len(t, queries, 2)
+		assert.Contains(t, queries[1], source)
+	}
+}

@@ -37,6 +37,11 @@ const (
 	anyDatabase = "table_schema NOT IN ('information_schema', 'performance_schema', 'sys')"
 )
 
+// mysqlReferenceReads lists the first queries of mysqlReferencesFrom.
+func mysqlReferenceReads(n name, databases string) []request {
+	return []request{{mysqlForeignKeyQuery(databases) + noLimit, tableArgs(n)}, {sql: showWarnings}, {mysqlAllRulesQuery, tableArgs(n)}}
+}
+
 func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Table, databases string) (references []schema.Reference, hazards []schema.Hazard, err error) {
 	keys, err := mysqlForeignKeys(ctx, conn, n, databases)
 	if err != nil {

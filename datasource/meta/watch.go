@@ -52,6 +52,8 @@ type watch struct {
 type indicator struct {
 	need  Need
 	query string
+	// wider, if set, is a query for NeedReferences whose answer serves as well.
+	wider string
 	// digest reduces the rows to what matters. An empty result proves nothing.
 	digest func(rows [][]any) string
 	// locked means that the part cannot change while any transaction holds the table's lock.
@@ -71,6 +73,11 @@ type indicator struct {
 	answers []string
 }
 
+// among returns the index of the query that answers s, or -1.
+func (s *indicator) among(queries []string) int {
+	return slices.IndexFunc(queries, func(query string) bool { return query == s.query || query == s.wider })
+}
+
 // verifier reports whether a part of the schema is still as in t.
 type verifier func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error)
 
@@ -85,7 +92,7 @@ type observation struct {
 
 // answer returns the digest for s, and sends its query if that has not been done.
 func (o *observation) answer(ctx context.Context, s *indicator) (string, error) {
-	if i := slices.Index(o.queries, s.query); i >= 0 {
+	if i := s.among(o.queries); i >= 0 {
 		return s.digest(o.answers[i]), nil
 	}
 	rows, err := o.conn.Query(ctx, s.query)
@@ -120,6 +127,9 @@ func (w *watch) start(ctx context.Context, conn Queryer, budgets []budget) error
 func (w *watch) queries(need Need) []string {
 	queries := make([]string, 0, len(w.indicators))
 	for _, s := range w.indicators {
+		if s.wider != "" && need == NeedReferences {
+			continue
+		}
 		if s.need <= need && !w.held(s, enoughHolders) && !slices.Contains(queries, s.query) {
 			queries = append(queries, s.query)
 		}
@@ -144,7 +154,7 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 		return false, nil
 	}
 	for _, s := range w.indicators {
-		if s.need > o.need || !slices.Contains(o.queries, s.query) && w.held(s, 1) {
+		if s.need > o.need || s.among(o.queries) < 0 && w.held(s, 1) {
 			continue
 		}
 		if same, err := o.agrees(ctx, t, s); !same || err != nil {
@@ -170,7 +180,7 @@ func (o *observation) agrees(ctx context.Context, t *schema.Table, s *indicator)
 // adopt accepts the answers of a transaction that held the lock while the table was read.
 func (w *watch) adopt(o observation) {
 	for _, s := range w.indicators {
-		if i := slices.Index(o.queries, s.query); i >= 0 {
+		if i := s.among(o.queries); i >= 0 {
 			s.accept(s.digest(o.answers[i]))
 		}
 	}
