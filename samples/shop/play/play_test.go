@@ -77,7 +77,7 @@ func (m mix) String() string {
 	return name
 }
 
-// every has the tests run all mixes; without it each transport, each mode, each service in Java
+// every has the tests run all mixes; without it each transport, each mode
 // and each direction of a call between the languages is in some of them.
 var every = flag.Bool("every", false, "run every mix of transport, mode and languages (make shops)")
 
@@ -122,14 +122,14 @@ func TestGoAndJavaInOneTransaction(t *testing.T) {
 const programsVariable = "QIAO_TEST_SHOP_PROGRAMS"
 
 // Dubbo in Java does not listen on loopback addresses: the test runs a second time
-// in a network of its own.
+// in a network of its own. TestTutorial has the other direction, from Go to Java.
 func TestGoAndJavaOverDubbo(t *testing.T) {
 	testenv.Integration(t)
 	var programs play.Programs
 	if built := os.Getenv(programsVariable); built != "" {
 		require.NoError(t, json.Unmarshal([]byte(built), &programs))
-		runAll(t, programs, chosen([]mix{{"dubbo", service.TCC, "order", true}, {"triple", service.AT, "points", false}},
-			mix{"triple", service.AT, "stock", false}, mix{"dubbo", service.AT, "stock", false}, mix{"triple", service.AT, "order", false}, mix{"triple", service.TCC, "stock", true},
+		runAll(t, programs, chosen([]mix{{"dubbo", service.TCC, "order", true}},
+			mix{"triple", service.AT, "stock", false}, mix{"triple", service.AT, "points", false}, mix{"triple", service.AT, "order", false}, mix{"triple", service.TCC, "stock", true},
 			mix{"dubbo", service.XA, "order", false}, mix{"triple", service.XA, "stock", false},
 		))
 		return

@@ -30,6 +30,7 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	flags.StringVar(&cfg.Peers.Account, "account", "", "the account service's host:port")
 	flags.StringVar(&cfg.Peers.Points, "points", "", "the points service's host:port")
 	flags.BoolVar(&cfg.Unchecked, "unchecked", false, "begin unchecked transactions, as Seata's coordinator requires")
+	standalone := flags.Bool("standalone", false, "do not end with the standard input")
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("%w: %w", ErrUsage, err)
 	}
@@ -43,7 +44,7 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if in != nil {
+	if in != nil && !*standalone {
 		go func() { // ends with the process
 			_, _ = io.Copy(io.Discard, in)
 			cancel()

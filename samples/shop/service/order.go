@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
@@ -27,7 +28,7 @@ type orderService struct {
 // service sees only its own. An error at any step undoes those before it.
 func (s *orderService) place(ctx context.Context, o Order) error {
 	options := tm.Options{
-		Name: "place-order", Timeout: orderTimeout,
+		Name: "place-order", BusinessKey: strconv.FormatInt(o.Number, 10), Timeout: orderTimeout,
 		// If a proxy has repeated a call, the checked transaction rolls back, and the order is tried again.
 		Retries: 3, RetryFor: []tm.ErrorRule{tm.Is(tm.ErrMismatch)},
 	}

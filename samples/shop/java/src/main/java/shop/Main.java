@@ -2,7 +2,9 @@ package shop;
 
 import com.sun.net.httpserver.HttpServer;
 import com.zaxxer.hikari.HikariDataSource;
+import java.util.ArrayList;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import javax.sql.DataSource;
 import org.apache.seata.integration.tx.api.fence.DefaultCommonFenceHandler;
@@ -23,7 +25,7 @@ import org.springframework.jdbc.datasource.DataSourceTransactionManager;
  * --dsn 'jdbc:mysql://127.0.0.1:3306/stock?user=shop&password=secret'</pre>
  *
  * and for the service order also --stock, --account and --points, the addresses of the others. It ends when its
- * standard input does.
+ * standard input does, unless it is --standalone.
  */
 public final class Main {
     private final Map<String, String> flags;
@@ -42,15 +44,20 @@ public final class Main {
     }
 
     public static void main(String[] args) throws Exception {
+        List<String> pairs = new ArrayList<>(List.of(args));
+        boolean standalone = pairs.remove("--standalone");
         Map<String, String> flags = new HashMap<>();
-        for (int i = 0; i + 1 < args.length; i += 2) {
-            flags.put(args[i].replaceFirst("^--", ""), args[i + 1]);
+        for (int i = 0; i + 1 < pairs.size(); i += 2) {
+            flags.put(pairs.get(i).replaceFirst("^--", ""), pairs.get(i + 1));
         }
         try {
             new Main(flags).run();
         } catch (Throwable t) {
             t.printStackTrace();
             System.exit(1); // threads of the client would keep the process
+        }
+        if (standalone) {
+            Thread.sleep(Long.MAX_VALUE);
         }
         while (System.in.read() >= 0) {}
         System.exit(0);
