@@ -19,6 +19,8 @@ var advice = []struct{ text, remedy string }{
 	{errElsewhere.Error(), "name the primary, or let the server find it: store.redis.mode sentinel or cluster"},
 	{"invalid reply", "the server at that address is not Redis: check host and port"},
 	{"cluster support disabled", "this Redis is in no cluster: set store.redis.mode to single"},
+	{"bad lua script for redis cluster", "a proxy may spread the store's keys over shards: on Alibaba Cloud use a standard instance, " +
+		"or a cluster's direct connection with store.redis.mode cluster"},
 	{"MOVED", "this Redis is in a cluster: set store.redis.mode to cluster"},
 }
 

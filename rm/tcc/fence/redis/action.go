@@ -36,7 +36,7 @@ func Register[T any](ctx context.Context, c rm.Coordinator, f *Fence, a Action[T
 	try, confirm, cancel := NewScript(a.Try), NewScript(a.Confirm), NewScript(a.Cancel)
 	for phase, s := range map[string]*Script{"Try": try, "Confirm": confirm, "Cancel": cancel} {
 		if err := s.fenced.Load(ctx, f.client).Err(); err != nil {
-			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, err)
+			return nil, fmt.Errorf("register TCC action %q: load the script %s: %w", a.Name, phase, explain(err))
 		}
 	}
 	// Fenced stays false: it tells Java peers and operators to use the SQL table.

@@ -127,7 +127,7 @@ func (f *Fence) advance(ctx context.Context, record, from, to string, s *Script,
 	}
 	switch {
 	case err != nil:
-		return "", err
+		return "", explain(err)
 	case len(reply) != 2:
 		return "", fmt.Errorf("unexpected reply %q: check that the script is complete Lua", reply)
 	case reply[0] == "done":
@@ -156,6 +156,14 @@ func (f *Fence) recordKey(b rm.Branch, keys []string) string {
 		tag = inner
 	}
 	return fmt.Sprintf("%s{%s}:%s:%d", f.cfg.Prefix, tag, b.XID, b.ID)
+}
+
+// explain adds the remedy for a proxy that accepts only literal commands and keys in scripts, which an undo cannot have.
+func explain(err error) error {
+	if strings.Contains(err.Error(), "bad lua script for redis cluster") {
+		return fmt.Errorf("%w; on Alibaba Cloud, set the instance's parameter script_check_enable to 0", err)
+	}
+	return err
 }
 
 func contradiction(status string) error {

@@ -17,13 +17,67 @@ local function among(list, command)
   return string.find(list, ' ' .. command .. ' ', 1, true) ~= nil
 end
 
+-- RESTORE is in the ACL category @dangerous, and some hosted servers lack it.
+---@param key string an existing key
+---@return boolean
+local function mayRestore(key)
+  if not redis.acl_check_cmd then -- before Redis 7
+    return string.find(redis.pcall('RESTORE', key, 0, '').err, 'BUSYKEY') ~= nil
+  end
+  local known, allowed = pcall(function()
+    return redis.acl_check_cmd('DUMP', key) and redis.acl_check_cmd('RESTORE', key, '0', '')
+  end)
+  return known and allowed
+end
+
+-- The commands that return the elements which they remove, and those that put them back.
+local POPS = {LPOP = 'LPUSH', RPOP = 'RPUSH', SPOP = 'SADD', ZPOPMIN = 'ZADD', ZPOPMAX = 'ZADD'}
+
+-- Notes one `command` for each element of a reply. Notes run in reverse order.
+---@param note fun(...: string|number)
+---@param command string
+---@param key string
+---@param reply string[]|string|false
+local function putBack(note, command, key, reply)
+  local all = type(reply) == 'table' and reply or {reply or nil}
+  if command == 'HSET' then
+    for i = 1, #all, 2 do note(command, key, all[i], all[i + 1]) end
+  elseif command == 'ZADD' then
+    for i = 1, #all, 2 do note(command, key, all[i + 1], all[i]) end
+  else
+    for i = 1, #all do note(command, key, all[i]) end
+  end
+end
+
+-- Notes the commands that restore a whole key. Only RESTORE can do that for streams and the types of modules.
+---@param note fun(...: string|number)
+---@param kind string
+---@param key string
+local function copy(note, kind, key)
+  if not among(' list set zset hash ', kind) or mayRestore(key) then
+    note('RESTORE', key, 0, redis.call('DUMP', key), 'REPLACE')
+    return
+  elseif kind == 'list' then
+    putBack(note, 'LPUSH', key, redis.call('LRANGE', key, 0, -1))
+  elseif kind == 'set' then
+    putBack(note, 'SADD', key, redis.call('SMEMBERS', key))
+  elseif kind == 'zset' then
+    putBack(note, 'ZADD', key, redis.call('ZRANGE', key, 0, -1, 'WITHSCORES'))
+  else
+    putBack(note, 'HSET', key, redis.call('HGETALL', key))
+  end
+  note('DEL', key)
+end
+
 -- Notes the commands that restore what `command` may change of an existing key. Those on single elements take every
--- argument for an element: restoring one too many does no harm.
+-- argument for an element: restoring one too many does no harm. If only the reply tells what has changed, it returns a
+-- function that takes the reply.
 ---@param note fun(...: string|number)
 ---@param kind string
 ---@param key string
 ---@param command string
 ---@param args (string|number)[]
+---@return fun(reply: any)?
 local function save(note, kind, key, command, args)
   if kind == 'string' then
     note('SET', key, redis.call('GET', key))
@@ -45,8 +99,17 @@ local function save(note, kind, key, command, args)
     note('LTRIM', key, -redis.call('LLEN', key), -1)
   elseif kind == 'list' and command == 'RPUSH' then
     note('LTRIM', key, 0, redis.call('LLEN', key) - 1)
+  elseif POPS[command] then
+    return function(reply) putBack(note, POPS[command], key, reply) end
+  elseif kind == 'stream' and command == 'XADD' and not mayRestore(key) then
+    local length, dump = redis.call('XLEN', key), redis.call('DUMP', key)
+    return function(id)
+      -- XDEL neither brings trimmed entries back, nor frees an id that the script has chosen.
+      local deletable = redis.call('XLEN', key) > length and among(table.concat(args, ' '), '*')
+      if deletable then note('XDEL', key, id) else note('RESTORE', key, 0, dump, 'REPLACE') end
+    end
   elseif not among(' EXPIRE PEXPIRE ', command) or (tonumber(args[2]) or 0) <= 0 then
-    note('RESTORE', key, 0, redis.call('DUMP', key), 'REPLACE')
+    copy(note, kind, key)
   end
 end
 
@@ -62,11 +125,13 @@ local function journal(keys)
 
   ---@param command string
   ---@param args (string|number)[]
+  ---@return fun(reply: any)?
   local function before(command, args)
     if among(READS, command) then return end
     if not declared[args[1]] then
       error(command .. ' could not be undone: its first argument must be one of KEYS', 0)
     end
+    local after
     for i, key in ipairs(args) do
       if declared[key] then
         local kind, ttl = redis.call('TYPE', key).ok, redis.call('PTTL', key)
@@ -74,10 +139,11 @@ local function journal(keys)
           note('DEL', key)
         else
           if ttl < 0 then note('PERSIST', key) else note('PEXPIRE', key, ttl) end
-          save(note, kind, tostring(key), i == 1 and command or '', args)
+          after = save(note, kind, tostring(key), i == 1 and command or '', args) or after
         end
       end
     end
+    return after
   end
 
   ---@type table<string, any>
@@ -85,12 +151,14 @@ local function journal(keys)
   for _, name in ipairs({'call', 'pcall'}) do
     guarded[name] = function(command, ...)
       local noted = #undo
-      before(string.upper(command), {...})
+      local after = before(string.upper(command), {...})
       local reply = redis.pcall(command, ...)
       if type(reply) == 'table' and reply.err then
         -- It has changed nothing, and what refused it, such as a lack of memory, may refuse its undo too.
         for i = #undo, noted + 1, -1 do undo[i] = nil end
         if name == 'call' then error(command .. ': ' .. reply.err, 2) end
+      elseif after then
+        after(reply)
       end
       return reply
     end

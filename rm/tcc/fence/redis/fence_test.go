@@ -60,11 +60,16 @@ func TestFence(t *testing.T) {
 	suite := func(t *testing.T, e env) {
 		t.Run("sequences", e.sequences)
 		t.Run("race", e.race)
-		t.Run("failing scripts", e.failingScripts)
+		t.Run("failing scripts", func(t *testing.T) { e.failingScripts(t, "XADD K * M N") })
 		t.Run("flash sale", e.flashSale)
 	}
 	t.Run("Redis", func(t *testing.T) { suite(t, connect(t, testenv.Redis(t))) })
 	t.Run("Valkey", func(t *testing.T) { suite(t, connect(t, testenv.Valkey(t))) })
+	t.Run("without dangerous commands", func(t *testing.T) {
+		e := connect(t, testenv.Redis(t))
+		require.NoError(t, e.rdb.Do(t.Context(), "ACL", "SETUSER", "default", "-@dangerous").Err())
+		e.failingScripts(t)
+	})
 	t.Run("Cluster", func(t *testing.T) {
 		e := connect(t, testenv.RedisCluster(t, 3)...)
 		suite(t, e)
@@ -124,10 +129,11 @@ for _, k in ipairs(KEYS) do
 end
 return all`
 
-func (e env) failingScripts(t *testing.T) {
+func (e env) failingScripts(t *testing.T, more ...string) {
 	commands := strings.Split("SET K M,SET K N EX 10000,INCRBY K N,DEL K,DEL K K,RENAME K K,EXPIRE K 20000,EXPIRE K 0,PERSIST K,"+
 		"HSET K M N M M,hincrby K M N,HDEL K M M,SADD K M M,SREM K M M,SPOP K,SMOVE K K M,ZADD K NX N M,ZINCRBY K 0.1 M,ZREM K M M,"+
-		"LPUSH K M M,RPUSH K K,LPOP K,XADD K * M N", ",")
+		"LPUSH K M M,RPUSH K K,LPOP K,LPOP K 2,RPOP K 2,SPOP K 2,ZPOPMIN K,ZPOPMAX K 2,RPOPLPUSH K K,LREM K 0 M,LSET K 0 M", ",")
+	commands = append(commands, more...)
 	keys, random := []string{"{k}1", "{k}2", "{k}3"}, rand.New(rand.NewPCG(1, 2))
 	choices := map[string][]string{"K": keys, "M": {"a", "b", "7"}, "N": {"1", "-7", "9007199254740993"}}
 	writes := func(n int) (lua string) {
@@ -199,12 +205,37 @@ func (e env) flashSale(t *testing.T) {
 	}), "survive encoding/json")
 }
 
-func TestAScriptThatCannotBeUndoneIsNotRepeated(t *testing.T) {
-	ctx, e, b, keys := t.Context(), connect(t, testenv.Redis(t)), newBranch(), []string{"tickets"}
-	require.NoError(t, e.rdb.Do(ctx, "ACL", "SETUSER", "default", "-restore").Err())
-	require.NoError(t, e.Try(ctx, b, fenceredis.NewScript(`redis.call('SADD', KEYS[1], 1, 2, 3)`), keys))
-	for range 2 {
-		assert.ErrorContains(t, e.Confirm(ctx, b, fenceredis.NewScript(`redis.call('SPOP', KEYS[1]) error('boom')`), keys), "by hand")
+func TestStreamsWithoutRestore(t *testing.T) {
+	ctx, e, b, keys := t.Context(), connect(t, testenv.Redis(t)), newBranch(), []string{"events"}
+	require.NoError(t, e.rdb.Do(ctx, "ACL", "SETUSER", "default", "-@dangerous").Err())
+	const add = `redis.call('XADD', KEYS[1], 'MAXLEN', ARGV[1], '*', 'sold', 1) `
+	require.NoError(t, e.Try(ctx, b, fenceredis.NewScript(add+add+add), keys, 9))
+	failing := fenceredis.NewScript(add + `error('boom')`)
+	assert.ErrorContains(t, e.Confirm(ctx, b, failing, keys, 9), "changed nothing")
+	assert.EqualValues(t, 3, e.rdb.XLen(ctx, keys[0]).Val())
+	for _, length := range []int{2, 1} {
+		assert.ErrorContains(t, e.Confirm(ctx, b, failing, keys, length), "by hand")
 	}
-	assert.EqualValues(t, 2, e.rdb.SCard(ctx, keys[0]).Val())
+	assert.EqualValues(t, 2, e.rdb.XLen(ctx, keys[0]).Val(), "a script that cannot be undone is not repeated")
+}
+
+// scriptChecker answers as Alibaba Cloud documents it for the proxy of a cluster.
+type scriptChecker struct{ redis.Cmdable }
+
+var errScriptCheck = errors.New("ERR bad lua script for redis cluster, all the keys that the script uses should be passed using the KEYS array")
+
+func (scriptChecker) ScriptLoad(context.Context, string) *redis.StringCmd {
+	return redis.NewStringResult("", errScriptCheck)
+}
+
+func (scriptChecker) EvalSha(context.Context, string, []string, ...any) *redis.Cmd {
+	return redis.NewCmdResult(nil, errScriptCheck)
+}
+
+func TestAProxyThatChecksScriptsIsExplained(t *testing.T) {
+	f, err := fenceredis.New(scriptChecker{}, fenceredis.Config{})
+	require.NoError(t, err)
+	_, err = fenceredis.Register(t.Context(), nil, f, reserveStock)
+	assert.ErrorContains(t, err, "script_check_enable")
+	assert.ErrorContains(t, f.Try(t.Context(), newBranch(), add, []string{"a"}, 1), "script_check_enable")
 }
