@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/client/dubbomq/internal/direct"
 	"github.com/qiao-tx/qiao/client/internal/remoting"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
@@ -56,12 +57,50 @@ func TestRealBroker(t *testing.T) {
 		if !*neighbours {
 			testenv.LeftTo(t, "make neighbours")
 		}
-		testenv.RunInNamespace(t, testenv.RocketMQEnvironment(t), "CALLER="+javaCaller(t))
+		testenv.RunInNamespace(t, testenv.RocketMQEnvironment(t), "CALLER="+javaCaller(t),
+			"PROXY="+must(testenv.MavenClasspath(must(os.ReadFile("testdata/proxy/pom.xml")))))
 		return
 	}
 	testenv.RocketMQ(t, "messageIndexEnable=true", "maxHashSlotNum=1000", "maxIndexNum=10000")
 	t.Run("duplicates", testRealDuplicates)
 	t.Run("Java", testJavaCaller)
+	t.Run("proxy", testProxy)
+}
+
+func testProxy(t *testing.T) {
+	const proxy, service = "127.0.0.1:8080", "test.BehindAProxy"
+	const codeCreateTopic, codeRoute = 17, 105
+	admin := must(remoting.Open([]string{proxy}, "", nil))
+	defer admin.Close()
+	for _, topic := range []string{Topic(service), Topic(service) + replySuffix} {
+		answer := must(admin.Call(t.Context(), "127.0.0.1:10911", codeCreateTopic, map[string]string{
+			"topic": topic, "defaultTopic": "TBW102", "readQueueNums": "4", "writeQueueNums": "4", "perm": "6",
+			"topicFilterType": "SINGLE_TAG", "order": "false", "attributes": "+message.type=NORMAL",
+		}))
+		require.Zero(t, answer.Code, answer.Remark)
+	}
+	home := t.TempDir()
+	config := filepath.Join(home, "proxy.json")
+	require.NoError(t, os.WriteFile(config, []byte(`{"remotingAccessAddr": "127.0.0.1"}`), 0o600))
+	testenv.StartJava(t, os.Getenv("PROXY"), "startup successfully", []string{"-Duser.home=" + home},
+		"org.apache.rocketmq.proxy.ProxyStartup", "-n", nameServer, "-pc", config)
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		route, err := admin.Call(t.Context(), proxy, codeRoute, map[string]string{"topic": Topic(service)})
+		require.NoError(c, err)
+		require.Contains(c, string(route.Body), proxy)
+		require.Contains(c, route.ExtFields, "TRACE_ON", "by which a proxy is recognized")
+	}, 2*time.Minute, 100*time.Millisecond)
+
+	use(t, connect)
+	require.NoError(t, direct.Serve(proxy, service, &Stock{noWork}))
+	conn := must(direct.Dial(proxy, service))
+	require.NoError(t, inTransaction(t, func(ctx context.Context, x string) {
+		for range 20 {
+			var answer string
+			require.NoError(t, conn.CallUnary(ctx, []any{""}, &answer, "Take"))
+			require.Equal(t, x, answer)
+		}
+	}))
 }
 
 func testRealDuplicates(t *testing.T) {

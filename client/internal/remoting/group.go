@@ -31,13 +31,13 @@ func (t *Topic) Share(ctx context.Context, s Subscription) {
 		running := workers[int]{}
 		defer running.set(ctx, nil, nil)
 		for ok := true; ok; ok = sleep.For(ctx, rebalanceInterval) == nil {
-			members, err := queue{membership, b.Address, t.name, 0}.join(ctx, s, id)
+			members, err := queue{membership, b, t.name, 0}.join(ctx, s, id)
 			if err != nil {
 				t.warn(ctx, fmt.Errorf("join the consumer group %s (it must exist): %w", s.Group, err))
 				continue
 			}
 			running.set(ctx, assigned(b, members, id), func(ctx context.Context, n int) {
-				t.readShared(ctx, &reader{queue: queue{t.client, b.Address, t.name, n}, Subscription: s, shared: true})
+				t.readShared(ctx, &reader{queue: queue{t.client, b, t.name, n}, Subscription: s, shared: true})
 			})
 		}
 	})
@@ -59,7 +59,7 @@ func (t *Topic) readShared(ctx context.Context, r *reader) {
 func assigned(b Broker, members []string, id string) (queues []int) {
 	slices.Sort(members)
 	members = slices.Compact(members) // one that has reconnected may be listed twice
-	first := int(crc32.ChecksumIEEE([]byte(b.Address)) >> 16)
+	first := int(crc32.ChecksumIEEE([]byte(b.id())) >> 16)
 	for n := range b.readQueues {
 		if len(members) > 0 && members[(first+n)%len(members)] == id {
 			queues = append(queues, n)

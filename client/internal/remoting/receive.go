@@ -32,7 +32,7 @@ type Subscription struct {
 // number of processes can use one group's name, and leave nothing behind.
 func (t *Topic) Follow(ctx context.Context, s Subscription) {
 	t.eachBroker(ctx, func(ctx context.Context, b Broker) {
-		t.read(ctx, &reader{queue: queue{t.client, b.Address, t.name, 0}, Subscription: s})
+		t.read(ctx, &reader{queue: queue{t.client, b, t.name, 0}, Subscription: s})
 	})
 }
 
@@ -134,10 +134,10 @@ func (r *reader) next(ctx context.Context) error {
 		return err
 	}
 	if next < r.offset { // it may be the queue's beginning
-		return fmt.Errorf("broker %s has lost the end of queue %d", r.address, r.id)
+		return fmt.Errorf("broker %s has lost the end of queue %d", r.broker.Address, r.id)
 	}
 	if r.offset = next; answer.Code == codeSuccess {
-		r.Deliver(ctx, r.address, answer.Body)
+		r.Deliver(ctx, r.broker.Address, answer.Body)
 	}
 	return nil
 }

@@ -49,8 +49,20 @@ type Credentials struct{ AccessKey, SecretKey, SecurityToken string }
 
 // Broker is a master that has a topic.
 type Broker struct {
+	// Address is its own, or that of a proxy, which routes requests by the broker's name.
 	Address                 string
+	name                    string
+	proxied                 bool
 	readQueues, writeQueues int
+}
+
+// id identifies the broker for all members of a group, which may use different proxies. Without a proxy it must be the
+// address, by which members of earlier releases divide the queues.
+func (b Broker) id() string {
+	if b.proxied {
+		return b.name
+	}
+	return b.Address
 }
 
 type idleConn struct {
@@ -172,10 +184,11 @@ func (b *Client) route(ctx context.Context, server, topic string) (map[string]Br
 	if err := json.Unmarshal(bareKey.ReplaceAll(answer.Body, []byte(`$1"$2":"`)), &route); err != nil {
 		return nil, err
 	}
+	_, proxied := answer.ExtFields["TRACE_ON"] // a proxy adds it to every answer, a name server to none
 	masters := map[string]Broker{}
 	for _, data := range route.BrokerDatas {
 		if master := data.BrokerAddrs["0"]; master != "" {
-			masters[data.BrokerName] = Broker{Address: master}
+			masters[data.BrokerName] = Broker{Address: master, name: data.BrokerName, proxied: proxied}
 		}
 	}
 	const writable = 2

@@ -66,7 +66,7 @@ type Topic struct {
 	mu       sync.Mutex
 	brokers  []Broker
 	routeErr error
-	failedAt map[string]time.Time // by address
+	failedAt map[string]time.Time // by Broker.id
 	warnedAt time.Time
 }
 
@@ -154,7 +154,7 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 		return fmt.Errorf("the topic %s is read-only: change its permission", t.name)
 	}
 	b := t.choose(brokers)
-	q := queue{t.client, b.Address, t.name, 0}
+	q := queue{t.client, b, t.name, 0}
 	if m.AnyQueue {
 		q.id = rand.N(b.writeQueues)
 	}
@@ -162,7 +162,7 @@ func (t *Topic) Send(ctx context.Context, m Message) error {
 		t.warn(ctx, err)
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.failedAt[b.Address] = time.Now()
+		t.failedAt[b.id()] = time.Now()
 	}
 	return err
 }
@@ -172,13 +172,13 @@ func (t *Topic) choose(brokers []Broker) Broker {
 	rand.Shuffle(len(brokers), func(i, j int) { brokers[i], brokers[j] = brokers[j], brokers[i] })
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	healthyFor := func(b Broker) time.Duration { return min(time.Since(t.failedAt[b.Address]), avoidFor) }
+	healthyFor := func(b Broker) time.Duration { return min(time.Since(t.failedAt[b.id()]), avoidFor) }
 	return slices.MaxFunc(brokers, func(a, b Broker) int { return cmp.Compare(healthyFor(a), healthyFor(b)) })
 }
 
 // Reply has a broker push the answer to a request of RocketMQ's own clients, on the caller's connection.
 func (b *Client) Reply(ctx context.Context, address, topic string, m Message) error {
-	return queue{b, address, topic, 0}.send(ctx, codeReply, m)
+	return queue{b, Broker{Address: address}, topic, 0}.send(ctx, codeReply, m)
 }
 
 // warn logs a failure that is retried, but not each retry.
@@ -193,9 +193,10 @@ func (t *Topic) warn(ctx context.Context, err error) {
 
 // queue is one queue of a topic at one broker.
 type queue struct {
-	client         *Client
-	address, topic string
-	id             int
+	client *Client
+	broker Broker
+	topic  string
+	id     int
 }
 
 type fields = map[string]string
@@ -213,12 +214,15 @@ func (q queue) send(ctx context.Context, code int, m Message) error {
 // call makes a request about the queue. An answer other than success or the accepted ones is an error.
 func (q queue) call(ctx context.Context, code int, f fields, body []byte, accepted ...int) (*Command, error) {
 	f["topic"], f["queueId"] = q.topic, strconv.Itoa(q.id)
-	answer, err := q.client.Call(ctx, q.address, code, f, body...)
+	if q.broker.name != "" {
+		f["bname"] = q.broker.name
+	}
+	answer, err := q.client.Call(ctx, q.broker.Address, code, f, body...)
 	if err == nil && answer.Code != codeSuccess && !slices.Contains(accepted, answer.Code) {
 		err = fmt.Errorf("it answers %d: %s", answer.Code, answer.Remark)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("broker %s: %w", q.address, err)
+		return nil, fmt.Errorf("broker %s: %w", q.broker.Address, err)
 	}
 	return answer, nil
 }

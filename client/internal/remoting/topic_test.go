@@ -27,10 +27,12 @@ type fakeBroker struct {
 	queues    map[string][]byte
 	committed map[string]string
 	received  []byte
+	// proxy makes it a proxy in front of two brokers.
+	proxy bool
 }
 
-func newFakeBroker(t *testing.T) (*fakeBroker, *Topic) {
-	b := &fakeBroker{members: map[net.Conn]string{}, queues: map[string][]byte{}, committed: map[string]string{}}
+func newFakeBroker(t *testing.T, proxy bool) (*fakeBroker, *Topic) {
+	b := &fakeBroker{proxy: proxy, members: map[net.Conn]string{}, queues: map[string][]byte{}, committed: map[string]string{}}
 	c := New([]string{"names:1"}, Credentials{}, nil, pullTimeout)
 	c.dial = func(context.Context, string, string) (net.Conn, error) {
 		b.mu.Lock()
@@ -68,6 +70,11 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	q := r.ExtFields["queueId"]
+	if b.proxy {
+		if q = r.ExtFields["bname"] + q; r.ExtFields["bname"] == "" && r.Code != codeRoute {
+			return Command{Flag: 1, Opaque: r.Opaque, Code: 15, Remark: "no bname"}, false
+		}
+	}
 	end := fmt.Sprint(len(b.queues[q]))
 	a = Command{Flag: 1, Opaque: r.Opaque, ExtFields: fields{"offset": end, "nextBeginOffset": end}}
 	flags, _ := strconv.Atoi(r.ExtFields["sysFlag"])
@@ -78,6 +85,12 @@ func (b *fakeBroker) answer(conn net.Conn, r Command) (a Command, suspended bool
 	case codeRoute:
 		a.Body = []byte(`{"brokerDatas":[{"brokerName":"a","brokerAddrs":{0:"a:1"}}],
 			"queueDatas":[{"brokerName":"a","readQueueNums":4,"writeQueueNums":4,"perm":6}]}`)
+		if b.proxy { // each proxy names its own address
+			a.ExtFields["TRACE_ON"] = "false"
+			a.Body = fmt.Appendf(nil, `{"brokerDatas":[{"brokerName":"a",%[1]s},{"brokerName":"b",%[1]s}],
+				"queueDatas":[{"brokerName":"a",%[2]s},{"brokerName":"b",%[2]s}]}`,
+				fmt.Sprintf(`"brokerAddrs":{"0":"proxy-%s:1"}`, r.ExtFields["topic"]), `"readQueueNums":4,"writeQueueNums":4,"perm":6`)
+		}
 	case codeSend:
 		b.queues[q] = append(b.queues[q], r.Body...)
 	case codeHeartbeat:
@@ -123,7 +136,7 @@ func (b *fakeBroker) requireSoon(t *testing.T, want ...byte) {
 
 func TestARollingRestartNeitherLosesNorRepeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b, topic := newFakeBroker(t)
+		b, topic := newFakeBroker(t, false)
 		var sent []byte
 		for n := range byte(250) {
 			if n%50 == 0 {
@@ -142,7 +155,7 @@ func TestARollingRestartNeitherLosesNorRepeats(t *testing.T) {
 func TestReceivingResumesAfterABrokerLostItsLastMessages(t *testing.T) {
 	for _, receive := range []func(*Topic, context.Context, Subscription){(*Topic).Follow, (*Topic).Share} {
 		synctest.Test(t, func(t *testing.T) {
-			b, topic := newFakeBroker(t)
+			b, topic := newFakeBroker(t, false)
 			go receive(topic, t.Context(), b.subscription())
 			require.NoError(t, topic.Send(t.Context(), Message{Body: []byte{1, 2, 3}}))
 			for range 100 { // as after a burst
@@ -171,4 +184,25 @@ func TestSendingAvoidsAFailedBroker(t *testing.T) {
 			require.Equal(t, "b:1", topic.choose([]Broker{{Address: "a:1"}, {Address: "b:1"}}).Address)
 		}
 	})
+}
+
+func TestTwoBrokersBehindProxies(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			b, topic := newFakeBroker(t, true)
+			if shared {
+				for _, proxy := range []string{"1", "2", "3", "4"} {
+					go topic.client.Topic(t.Context(), proxy, topic.log).Share(t.Context(), b.subscription())
+				}
+			} else {
+				go topic.Follow(t.Context(), b.subscription())
+			}
+			var sent []byte
+			for n := range byte(100) {
+				require.NoError(t, topic.Send(t.Context(), Message{Body: []byte{n}, AnyQueue: shared}))
+				sent = append(sent, n)
+			}
+			b.requireSoon(t, sent...)
+		})
+	}
 }
