@@ -3,10 +3,12 @@ package daemon
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/server/peers"
 )
 
 // After the drain has been cut short, the other parts get stopGrace to end before the store is closed under them,
@@ -65,6 +67,29 @@ func (s *coordinatorServer) cancelIfStalled(ctx context.Context, cancel func()) 
 	cancel()
 }
 
+// handOver has another node lead. Java clients with registry.type=raft send only to the leader that they last heard of,
+// and repeat neither a begin nor a registration, so this node forwards their requests until they have had time to
+// switch. They watch the followers, so it cannot tell them from other Java clients.
+func (s *coordinatorServer) handOver(ctx context.Context) {
+	if s.node == nil {
+		return
+	}
+	leads := func() bool { role := s.node.Role(); return role.Leader == role.Name }
+	mayFollowLeader := func(c peers.Client) bool { return !c.Qiao && c.Version >= peers.NewVersion(2, 0, 0) }
+	led := leads()
+	s.resignLeadership(ctx)
+	if !led || leads() || !slices.ContainsFunc(s.peers.Clients(), mayFollowLeader) {
+		return
+	}
+	wait := s.cfg.RegistryLeaveWait
+	if deadline, ok := ctx.Deadline(); ok {
+		wait = min(wait, time.Until(deadline)/2) // the rest is for the drain
+	}
+	if sleep.For(ctx, wait) == nil {
+		s.resignLeadership(ctx) // it may have been elected again
+	}
+}
+
 // stopServing ends all parts but the store, in reverse order. When ctx ends first it does not
 // wait for requests under way; what they decided is durable all the same.
 func (s *coordinatorServer) stopServing(ctx context.Context) {
@@ -72,7 +97,7 @@ func (s *coordinatorServer) stopServing(ctx context.Context) {
 	if s.announcement != nil {
 		s.announcement.withdraw(ctx, s.cfg.RegistryLeaveWait)
 	}
-	s.resignLeadership(ctx) // while the next leader can still connect
+	s.handOver(ctx) // while the next leader can still connect
 	s.gateway.Stop()
 	if err := s.decider.Drain(ctx); err != nil {
 		s.logger.Warn("stopping although requests are under way; their clients will ask again", "error", err)

@@ -59,6 +59,8 @@ func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 			java := startWithRaftRegistry(t, version, followers[0].Address())
 			url, db := database(t, testenv.MariaDB(t))
 			java.Must(javapeer.Command{"op": "datasource", "name": "db", "url": url})
+			orderWhileTheLeaderStops(t, tc, java)
+			require.Eventually(t, func() bool { return undoRows(t, db) == 0 }, patience, 20*time.Millisecond)
 			before := accounts(t, db)
 			for _, how := range losses {
 				x := begin(java)
@@ -78,6 +80,28 @@ func TestUnmodifiedJavaClientFollowsTheLeader(t *testing.T) {
 				how.back(leader)
 			}
 		})
+	}
+}
+
+func orderWhileTheLeaderStops(t *testing.T, tc *testenv.Cluster, java *javapeer.Peer) {
+	order := func() {
+		x := java.Must(javapeer.Command{"op": "begin", "name": "order", "timeout": ample}).XID
+		java.Must(javapeer.Command{"op": "sql", "xid": x, "datasource": "db", "statements": []string{
+			"UPDATE account SET money = money + 1 WHERE owner = 'bob'",
+		}})
+		require.Equal(t, "Committed", java.Must(javapeer.Command{"op": "commit", "xid": x}).Status)
+	}
+	order()
+	leader, _ := tc.Leader()
+	gone := make(chan struct{})
+	go func() { leader.Stop(); close(gone) }()
+	defer func() { <-gone; leader.Restart() }()
+	for stopping := true; stopping; order() {
+		select {
+		case <-gone:
+			stopping = false
+		case <-time.After(10 * time.Millisecond):
+		}
 	}
 }
 
