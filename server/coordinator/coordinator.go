@@ -55,6 +55,8 @@ type Config struct {
 	Recorder Recorder
 	// Hazards is the node's record of hazards. Without it they are only logged.
 	Hazards *hazards.Recorder
+	// Aliases, if not nil, returns the other ids of a resource's database. Rows that are locked under them conflict, too.
+	Aliases func(resourceID string) []string
 	// Address is host:port, the first part of the XIDs begun here.
 	Address string
 	// WorkerID, 0 to 1023, keeps the ids of nodes apart.

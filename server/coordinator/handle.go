@@ -246,6 +246,20 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext
 }
 
 func (r *registration) try() {
+	if r.m.Type != protocol.TypeAT || len(r.c.aliases(r.resource)) == 0 {
+		r.submit()
+		return
+	}
+	r.c.query(func(ctx context.Context) {
+		if err := r.checkAliases(ctx); err != nil {
+			r.onReply(txn.Reply{}, err)
+		} else {
+			r.submit()
+		}
+	})
+}
+
+func (r *registration) submit() {
 	r.event.ID = r.c.ids.next()
 	r.c.enqueue(r.XID, &r.event, r)
 }
@@ -379,7 +393,12 @@ func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 
 // tableQuery reports whether other transactions hold any row of the tables that the lock key names.
 func (c *Coordinator) tableQuery(ctx context.Context, m *protocol.GlobalLockQuery, reply Replier) {
-	err := storage.CheckTables(ctx, c.cfg.Store, m.XID, m.ResourceID, ext.ParseCheckTables(m.LockKey).Tables)
+	var err error
+	for _, resource := range append([]string{m.ResourceID}, c.aliases(m.ResourceID)...) {
+		if err == nil {
+			err = storage.CheckTables(ctx, c.cfg.Store, m.XID, resource, ext.ParseCheckTables(m.LockKey).Tables)
+		}
+	}
 	var held *storage.LockHeld
 	if errors.As(err, &held) {
 		reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, ext.OpCheckTables.Confirm(holder(true, held, "")))

@@ -63,6 +63,9 @@ func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 
 // checkLocks returns the conflict that a registration of the same rows would meet in the store.
 func (r *reservation) checkLocks(ctx context.Context) error {
+	if err := r.checkAliases(ctx); err != nil {
+		return err
+	}
 	if r.Shared == nil && r.c.queue == nil {
 		return r.c.cfg.Store.CheckLocks(ctx, r.m.XID, r.Rows)
 	}
@@ -80,6 +83,9 @@ func (r *reservation) checkLocks(ctx context.Context) error {
 
 // checkLocks differs from a reservation's in that it never anticipates a commit.
 func (q *lockQuestion) checkLocks(rows []storage.RowKey) error {
+	if err := q.checkAliases(context.Background()); err != nil {
+		return err
+	}
 	if q.Shared == nil {
 		return q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows)
 	}

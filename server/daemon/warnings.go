@@ -102,7 +102,7 @@ func aliasWarning(d peers.Double) operator.Warning {
 		verb = "are"
 	}
 	return operator.Warning{
-		Found: fmt.Sprintf("%s (%s) and %s (%s) %s one database under two names: under AT these services do not see each other's row locks, and may overwrite each other's changes",
+		Found: fmt.Sprintf("%s (%s) and %s (%s) %s one database under two names: under AT these services may not see each other's row locks, and may overwrite each other's changes",
 			protocol.HideCredentials(d.Names[0]), d.Applications[0], protocol.HideCredentials(d.Names[1]), d.Applications[1], verb),
 		Remedy: "have all services name it alike: by the same address, or in Go by datasource.Config.ResourceID. Let the open transactions of a service end before you change its name",
 	}

@@ -53,6 +53,7 @@ type Registry struct {
 	resources map[string]map[hostKey]*host
 	// databases are the databases behind some of the resources, as Channel.Locate was told.
 	databases map[string]string
+	aliases   aliases
 	// sightings are the servers on which the databases were last seen.
 	sightings map[sightingKey]ext.Sighting
 	// unnamed are the channels of RegisterUnnamed by their applications.
@@ -106,6 +107,7 @@ func New(logger *slog.Logger) *Registry {
 		clients:   make(map[string][]*Channel),
 		resources: make(map[string]map[hostKey]*host),
 		databases: make(map[string]string),
+		aliases:   aliases{spellings: make(map[database][]string)},
 		sightings: make(map[sightingKey]ext.Sighting),
 		unnamed:   make(map[string]map[*Channel]struct{}),
 		watches:   make(map[*Watch]struct{}),
@@ -394,6 +396,7 @@ func (r *Registry) serve(key hostKey, h *host, resource string) {
 	h.resources[resource] = struct{}{}
 	hosts := r.resources[resource]
 	if hosts == nil {
+		r.aliases.add(resource)
 		r.warnOfSimilar(resource, key.application)
 		hosts = make(map[hostKey]*host)
 		r.resources[resource] = hosts

@@ -55,7 +55,7 @@ func (r *Registry) warnOfSimilar(resource, application string) {
 }
 
 func (r *Registry) warnOf(resource, other, problem, application string) {
-	r.logger.Warn(problem+"; their branches do not see each other's row locks: let all services write the id alike, or set it explicitly",
+	r.logger.Warn(problem+"; their branches may not see each other's row locks: let all services write the id alike, or set it explicitly",
 		"resource", protocol.HideCredentials(resource), "application", application, "other", protocol.HideCredentials(other))
 }
 

@@ -37,6 +37,9 @@ func eachBootVersion(t *testing.T, test func(t *testing.T, version string)) {
 func startBoot(t *testing.T, tc *testenv.Coordinator, version, mode string, databases ...*mixed) {
 	classpath, err := javapeer.Compile("boot", "boot/src/main/java", "-Dseata.version="+version)
 	require.NoError(t, err)
+	if mode == "XA" {
+		classpath = withXADrivers(t, classpath)
+	}
 	program := javapeer.Program{Classpath: classpath, Main: "qiao.boot.Service", Options: []string{
 		"-Duser.timezone=" + javaZone, "-Dspring.application.name=boot-service", "-Dseata.service.vgroup-mapping.default_tx_group=default",
 		"-Dseata.service.grouplist.default=" + tc.Address(), "-Dseata.data-source-proxy-mode=" + mode,
@@ -62,6 +65,7 @@ func TestSpringBootUndoesOnlyWhatItRestores(t *testing.T) {
 		maria.url = strings.Replace(maria.url, "jdbc:mysql:", "jdbc:mariadb:", 1)
 		startBoot(t, testenv.Qiao(t), version, "AT", pg, my, maria)
 		t.Run("Java rolls back what Go wrote", pg.testJavaUndoesGo)
+		t.Run("Java and Go name MariaDB differently", maria.testLocksUnderTwoNames)
 		t.Run("PostgreSQL", func(t *testing.T) { pg.testChanges(t, "PostgreSQL", postgresChanges()) })
 		t.Run("MySQL", func(t *testing.T) { my.testChanges(t, "MySQL", mysqlChanges()) })
 		t.Run("MariaDB", func(t *testing.T) { maria.testChanges(t, "MariaDB", mariaDBChanges()) })
@@ -71,6 +75,21 @@ func TestSpringBootUndoesOnlyWhatItRestores(t *testing.T) {
 			t.Run("binary keys", my.testBinaryKeys)
 		}
 	})
+}
+
+// Java's resource id begins with jdbc:mariadb:, and Go's default with jdbc:mysql:.
+func (m *mixed) testLocksUnderTwoNames(t *testing.T) {
+	const debit = "UPDATE account SET money = money - 1 WHERE owner = 'ann'"
+	before, ofGo, ofJava := accounts(t, m.plain), begin(m.java), begin(m.java)
+	require.NoError(t, m.inGo(t, ofGo, debit))
+	require.Contains(t, m.inJava(ofJava, debit).Error, "LockConflictException")
+	m.end(t, ofGo)
+	require.Empty(t, m.inJava(ofJava, debit).Error)
+	ofGo = begin(m.java)
+	require.ErrorIs(t, m.inGo(t, ofGo, debit), rm.ErrLockConflict)
+	m.end(t, ofGo)
+	m.end(t, ofJava)
+	require.Equal(t, before, accounts(t, m.plain))
 }
 
 func (m *mixed) testChanges(t *testing.T, server string, changes []change) {

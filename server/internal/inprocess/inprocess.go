@@ -73,7 +73,9 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	reported := hazards.New(logger, time.Now)
 	s := &Server{Address: listener.Addr().String(), store: memory.New(), served: make(chan error, 1)}
 	s.stopOnce = sync.OnceValue(s.stop)
-	cfg := coordinator.Config{Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: reported}
+	cfg := coordinator.Config{
+		Sole: true, Store: s.store, Dispatcher: registry, Address: s.Address, Logger: logger, Hazards: reported, Aliases: registry.Aliases,
+	}
 	if hooks.Configure != nil {
 		hooks.Configure(&cfg)
 	}
