@@ -9,16 +9,15 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
 // Network is a set of proxies with one delay and one count.
 type Network struct {
-	ctx     context.Context
-	cancel  func()
-	running sync.WaitGroup
-	delay   atomic.Int64
+	// afterClose is context.AfterFunc for the context that close ends.
+	afterClose func(func()) (stop func() bool)
+	close      func()
+	running    sync.WaitGroup
+	delay      atomic.Int64
 
 	mu    sync.Mutex
 	trips int
@@ -26,8 +25,8 @@ type Network struct {
 
 // New returns a network that adds delay to each round trip.
 func New(delay time.Duration) *Network {
-	n := new(Network)
-	n.ctx, n.cancel = context.WithCancel(context.Background())
+	open, cancel := context.WithCancel(context.Background())
+	n := &Network{close: cancel, afterClose: func(f func()) func() bool { return context.AfterFunc(open, f) }}
 	n.SetDelay(delay)
 	return n
 }
@@ -55,7 +54,7 @@ func (n *Network) Proxy(network, address string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	context.AfterFunc(n.ctx, func() { _ = listener.Close() })
+	n.afterClose(func() { _ = listener.Close() })
 	n.running.Go(func() {
 		for {
 			client, err := listener.Accept()
@@ -70,7 +69,7 @@ func (n *Network) Proxy(network, address string) (string, error) {
 
 // Close ends all proxies and their connections.
 func (n *Network) Close() {
-	n.cancel()
+	n.close()
 	n.running.Wait()
 }
 
@@ -86,11 +85,11 @@ func (n *Network) serve(client net.Conn, network, address string) {
 	defer client.Close()
 	var asked atomic.Int64
 	asked.Store(int64(n.Trips())) // a server may speak first
-	server, err := new(net.Dialer).DialContext(n.ctx, network, address)
+	server, err := net.DialTimeout(network, address, 10*time.Second)
 	if err != nil {
 		return
 	}
-	defer context.AfterFunc(n.ctx, func() { _, _ = client.Close(), server.Close() })()
+	defer n.afterClose(func() { _, _ = client.Close(), server.Close() })()
 	n.running.Go(func() {
 		defer server.Close()
 		readAll(client, func(data []byte) {
@@ -106,7 +105,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 		})
 	})
 	for a := range answers {
-		_ = sleep.For(n.ctx, time.Until(a.due))
+		time.Sleep(time.Until(a.due))
 		n.advance(a.trip)
 		_, _ = client.Write(a.data)
 	}
