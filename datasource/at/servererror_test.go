@@ -1,6 +1,7 @@
 package at_test
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -31,6 +32,19 @@ func (e *env) failsAsOnTheDriver(statements ...string) {
 			assert.NotContains(e.t, err.Error(), "WithXA", "it would fail under XA too")
 		}
 	}
+}
+
+func TestXAIsAdvisedWhereItHelps(t *testing.T) {
+	onEachDatabase(t, settings{}, stock, func(t *testing.T, e *env) {
+		ctx, _ := e.global()
+		for statement, helps := range map[string]bool{
+			"UPDATE stock SET id = 5 WHERE id = 1": e.dialect != schema.SQLite, "DROP TABLE stock": e.dialect == schema.PostgreSQL, "COMMIT": false,
+		} {
+			_, err := e.db.ExecContext(ctx, statement)
+			require.Error(t, err)
+			assert.Equal(t, helps, strings.Contains(err.Error(), "WithXA"), err)
+		}
+	})
 }
 
 func TestInvalidStatementsKeepTheDriversError(t *testing.T) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
+
 	"github.com/qiao-tx/qiao/datasource"
 )
 
@@ -20,4 +22,17 @@ func TestErrorsKeepTheirCodes(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestRefusalsDoNotAdviseXA(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil)
+	for _, sql := range []string{"TRUNCATE item", "UPDATE item SET id = DEFAULT"} {
+		_ = s.global(func(ctx context.Context) error {
+			for _, err := range []error{errOf(s.pool.Exec(ctx, sql)), errOf(s.pool.DB().ExecContext(ctx, sql))} {
+				assert.ErrorIs(t, err, datasource.ErrUnsupported)
+				assert.NotContains(t, err.Error(), "XA")
+			}
+			return nil
+		})
+	}
 }

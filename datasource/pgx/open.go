@@ -120,7 +120,7 @@ type connector struct {
 }
 
 func (c connector) ShareSource(s *exec.Source) {
-	c.pool.source, s.Watch.MaxConns = s, int(c.pool.Stat().MaxConns())
+	c.pool.source, s.OnlyAT, s.Watch.MaxConns = s, true, int(c.pool.Stat().MaxConns())
 }
 
 // writeChecker is the connector of a data source with Config.Strict.

@@ -35,6 +35,8 @@ type Source struct {
 	BranchData string
 
 	GlobalLocks, LockReads, BareDeadlockErrors bool
+	// OnlyAT means that the adapter cannot run branches under XA.
+	OnlyAT bool
 	// EmptyLocks has the settings by which lock keys are written.
 	EmptyLocks image.Locks
 	// QueueWait is how long a statement of an explicit transaction queues for its rows.
