@@ -1,12 +1,14 @@
 package qiaopgx_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -115,17 +117,22 @@ type coordinator interface {
 	rm.LockReserver
 }
 
-// countedCoordinator counts the requests for locks, and the bytes of their keys.
+// countedCoordinator counts the requests for locks, and those that may wait.
 type countedCoordinator struct {
 	coordinator
-	requests, bytes, waits atomic.Int64
+	requests, waits atomic.Int64
+	// reserveFirst makes it seem a node whose registrations would pass the queue.
+	reserveFirst atomic.Bool
+}
+
+func (c *countedCoordinator) Reservations() (supported, bypassed bool) {
+	return true, c.reserveFirst.Load()
 }
 
 func (c *countedCoordinator) Unwrap() rm.Coordinator { return c.coordinator }
 
 func (c *countedCoordinator) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	c.requests.Add(1)
-	c.bytes.Add(int64(len(r.LockKey)))
 	if r.Wait > 0 {
 		c.waits.Add(1)
 	}
@@ -185,6 +192,43 @@ func TestBatchRoundTrips(t *testing.T) {
 			assert.LessOrEqual(t, trips, c.most[name], name)
 			assert.LessOrEqual(t, requests, int64(4), name)
 		}
+	}
+}
+
+func TestBatchOnThePoolReservesOnce(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil).withOrders(5)
+	s.counted.reserveFirst.Store(true)
+	require.NoError(t, s.global(func(ctx context.Context) error { return sendAll(ctx, 5, batchStatements[0], deleteOrder)(s.pool) }))
+	assert.EqualValues(t, 2, s.counted.requests.Load(), "also if its statements run one by one")
+}
+
+func TestConcurrentBatches(t *testing.T) {
+	s := newShop(t, datasource.Config{MaxConns: 8}, nil).withOrders(3)
+	var running sync.WaitGroup
+	for _, place := range places {
+		for _, outcome := range []error{nil, errRollBack} {
+			running.Go(func() {
+				for range 4 {
+					assert.ErrorIs(t, s.global(func(ctx context.Context) error {
+						return cmp.Or(place(ctx, s.pool, sendAll(ctx, 3, batchStatements[0], "UPDATE line SET n = n + $2 WHERE order_id = $1")), outcome)
+					}), outcome)
+				}
+			})
+		}
+	}
+	running.Wait()
+	assert.Equal(t, "{{22,13},{34,25},{46,37}}", s.text("SELECT array_agg(ARRAY[total, n] ORDER BY id) FROM orders JOIN line USING (id)"))
+}
+
+func TestBatchesShareCounters(t *testing.T) {
+	s := newShop(t, datasource.Config{Counters: "item.stock"}, nil)
+	for name, place := range places {
+		s.reset()
+		debit := func(ctx context.Context) error {
+			return place(ctx, s.pool, sendAll(ctx, 2, "UPDATE item SET stock = stock - $2 WHERE id = $1 AND stock >= $2"))
+		}
+		require.ErrorIs(t, s.global(func(ctx context.Context) error { return cmp.Or(debit(ctx), s.global(debit), errRollBack) }), errRollBack, name)
+		assert.Equal(t, "{99,98}", s.text("SELECT array_agg(stock ORDER BY id) FROM item WHERE id < 3"), name)
 	}
 }
 

@@ -1,6 +1,10 @@
 package exec
 
-import "context"
+import (
+	"context"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
 
 // Batcher is a Driver that can send statements of the application in one round trip.
 type Batcher interface {
@@ -37,6 +41,8 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 
 // executeBatch runs the statements in groups where it can.
 func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Result, _ error) {
+	l := &t.locker
+	l.reservesLast = t.implicit && !l.source.LockReads // reads that lock register at once
 	for len(results) < len(batch) {
 		rest := batch[len(results):]
 		together, oneByOne, err := t.executeGroup(ctx, rest)
@@ -52,5 +58,10 @@ func (t *Tx) executeBatch(ctx context.Context, batch []Request) (results []Resul
 			results = append(results, result)
 		}
 	}
-	return results, nil
+	if !l.reservesLast {
+		return results, nil
+	}
+	l.reservesLast = false
+	l.startStatement(new(sqlparse.Statement))
+	return results, l.tryReserve(ctx, t.journal.lockKey())
 }

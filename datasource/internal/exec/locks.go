@@ -33,6 +33,8 @@ type locker struct {
 	// queues means that the current statement takes its turn, for which it waits until deadline.
 	queues   bool
 	deadline time.Time
+	// reservesLast means that an implicit transaction takes one turn for all statements of its batch.
+	reservesLast bool
 	// atThreshold means that it waits because a threshold update has matched, which is too rare to suspend sharing for.
 	atThreshold bool
 	// timedOut is the conflict after which the transaction has used up its wait.

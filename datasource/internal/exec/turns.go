@@ -17,7 +17,7 @@ func (l *locker) startStatement(st *sqlparse.Statement) {
 	l.deadline, l.queues = time.Now().Add(l.source.QueueWait), false
 	if (l.tx.scope.XID != "" || !l.tx.implicit) && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
 		supported, bypassed := l.source.Optional.Reservations()
-		l.queues = supported && (!l.tx.implicit || bypassed) // else the registration takes the turn
+		l.queues = supported && (!l.tx.implicit || bypassed && !l.reservesLast) // else the registration takes the turn
 	}
 }
 
