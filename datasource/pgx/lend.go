@@ -3,6 +3,7 @@ package qiaopgx
 import (
 	"context"
 	"encoding/binary"
+	"fmt"
 	"io"
 	"regexp"
 	"runtime"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // Tx.Conn hands out pgx's own connection, whose methods cannot be wrapped. Libraries mostly want its settings or types,
@@ -69,9 +71,16 @@ func (c *Conn) reclaim() {
 		return
 	}
 	c.tap.lent.Store(false)
-	if c.tap.used.Swap(false) && c.raw(context.Background(), func(*pgx.Conn) error { return nil }) != nil && c.tx != nil {
-		c.tx.inner.Abandon(errBypassed)
+	if !c.tap.used.Swap(false) || c.raw(context.Background(), func(*pgx.Conn) error { return nil }) == nil || c.tx == nil {
+		return // only a global transaction refuses such work
 	}
+	var reason error = errBypassed
+	if co := &c.checkout; co.conn.PgConn().TxStatus() == 'I' {
+		reason = fmt.Errorf("%w: it was ended without an undo record, so check its rows: %w", wrap.ErrOutcomeUnknown, reason)
+		xid, _ := co.exec.BoundXID()
+		co.pool.source.Warnings.Warn("a local transaction was ended through Tx.Conn", "xid", xid, "err", reason)
+	}
+	c.tx.inner.Abandon(reason)
 }
 
 // tap lies between a connection's frontend and its socket.

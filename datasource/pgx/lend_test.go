@@ -81,3 +81,17 @@ func TestNoWriteEscapesThroughTxConn(t *testing.T) {
 		})
 	}), datasource.ErrMismatch, "it cannot join after a write that AT has not seen")
 }
+
+func TestCommitThroughTxConnIsReported(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil)
+	err := s.global(func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			s.ok(tx.Exec(ctx, take, 1))
+			var b pgconn.Batch
+			b.ExecParams("COMMIT", nil, nil, nil, nil)
+			return errOf(tx.Conn().PgConn().ExecBatch(ctx, &b).ReadAll())
+		})
+	})
+	assert.ErrorIs(t, err, datasource.ErrOutcomeUnknown)
+	assert.NotErrorIs(t, err, pgx.ErrTxCommitRollback)
+}

@@ -100,7 +100,7 @@ func (t *tx) Commit(ctx context.Context) error {
 			return cmp.Or(t.inner.Rollback(), pgx.ErrTxCommitRollback)
 		}
 		err := t.inner.Commit(ctx)
-		if errors.Is(err, wrap.ErrMustRollBack) {
+		if errors.Is(err, wrap.ErrMustRollBack) && !errors.Is(err, wrap.ErrOutcomeUnknown) {
 			return fmt.Errorf("%w: %w", pgx.ErrTxCommitRollback, err)
 		}
 		return err
