@@ -320,3 +320,19 @@ func TestBatchAfterMigration(t *testing.T) {
 		s.ok(s.plain.Exec(t.Context(), "DROP TABLE tag"))
 	}
 }
+
+func TestBatchDoesNotCascadeIntoHiddenRows(t *testing.T) {
+	s := newShop(t, datasource.Config{}, nil).withOrders(3)
+	role := fmt.Sprint("tenant", rand.Uint64())
+	s.ok(s.plain.Exec(t.Context(), fmt.Sprintf(`CREATE ROLE %s; GRANT ALL ON ALL TABLES IN SCHEMA public TO %[1]s;
+		ALTER TABLE note ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON note USING (id = 3)`, role)))
+	defer func() { s.ok(s.plain.Exec(t.Context(), "DROP OWNED BY "+role+"; DROP ROLE "+role)) }()
+	before := s.items()
+	assert.ErrorContains(t, s.global(func(ctx context.Context) error {
+		return pgx.BeginFunc(ctx, s.pool, func(tx pgx.Tx) error {
+			s.ok(tx.Exec(ctx, "SET LOCAL ROLE "+role))
+			return sendAll(ctx, 2, deleteOrder)(tx)
+		})
+	}), "row-level security")
+	assert.Equal(t, before, s.items())
+}

@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -158,9 +159,10 @@ func (g *group) runCascading(ctx context.Context) ([]Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	// One statement may then change the rows of another, or need a trial of its undo.
+	// One statement may then change the rows of another, or need the checks for triggers and row-level security.
 	if c := b.cascade; c.nested || c.selfUpdates || slices.ContainsFunc(c.sets, func(set rowSet) bool {
-		return len(set.table.Triggers) > 0 || set.table.Policies
+		return len(set.table.Triggers) > 0 || set.table.Policies ||
+			slices.ContainsFunc(set.table.References, func(key schema.Reference) bool { return key.Policies })
 	}) {
 		return nil, errOneByOne
 	}
