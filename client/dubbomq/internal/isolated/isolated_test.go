@@ -70,7 +70,7 @@ CREATE TABLE points (reserved INT, granted INT); INSERT INTO points VALUES (0, 0
 	billing := remote("billing", testenv.Java(os.Getenv(javaVariable),
 		"-Dtransport.rpcTmRequestTimeout=5000", "-Dtransport.rpcRmRequestTimeout=5000", // waited out after each kill
 		"-Dservice.default.grouplist="+eachNode(";127.0.0.1:900#")[1:], "qiao.Billing").Args...)
-	b := books{ordersDB, stockDB, billingDB}
+	b := books{ordersDB, stockDB, billingDB, orders, billing}
 	b.awaitCommits(t, "the start")
 	stock.Stop()
 	b.awaitCommits(t, "one of two providers has stopped")
@@ -95,36 +95,7 @@ CREATE TABLE points (reserved INT, granted INT); INSERT INTO points VALUES (0, 0
 	b.requireBalance(t)
 	broker.Kill()
 	requireNoSecrets(t, broker.Dir)
-	t.Logf("%d orders in Go, %d invoices in Java; no secret in the broker; consistent: yes", b.granted(), b.charged())
-}
-
-// books are the services' databases. In each transaction, one table is written under AT and one under TCC.
-type books struct{ orders, stock, billing *sql.DB }
-
-func (b books) granted() int { return value[int](b.stock, "SELECT granted FROM points") }
-func (b books) charged() int {
-	return value[int](b.billing, "SELECT COUNT(*) FROM charges WHERE state = 'paid'")
-}
-
-func (b books) awaitCommits(t *testing.T, after string) {
-	granted, charged := b.granted(), b.charged()
-	await(t, "Go commits after "+after, func() bool { return b.granted() >= granted+5 })
-	await(t, "Java does, too", func() bool { return b.charged() >= charged+5 })
-}
-
-func (b books) requireBalance(t *testing.T) {
-	await(t, "no branch of Go is open", func() bool {
-		const undo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
-		return value[int](b.orders, undo)+value[int](b.stock, undo)+value[int](b.stock, "SELECT reserved FROM points") == 0
-	})
-	const ids = "SELECT group_concat(id ORDER BY id) FROM "
-	require.Equal(t, value[string](b.orders, ids+"orders"), value[string](b.stock, ids+"deliveries"))
-	require.Equal(t, value[int](b.orders, "SELECT COUNT(*) FROM orders"), b.granted())
-	// Undo records say nothing here: a Java client that is killed leaves those of committed branches behind.
-	await(t, "Java's invoices are its paid charges", func() bool {
-		return value[bool](b.billing, "SELECT ("+ids+"invoices) = ("+ids+"charges WHERE state = 'paid') "+
-			"AND NOT EXISTS (SELECT 1 FROM charges WHERE state = 'reserved')")
-	})
+	t.Log("no secret in the broker; consistent: yes")
 }
 
 // startMariaDB starts Java's database in its network. The test reads it through a socket file.

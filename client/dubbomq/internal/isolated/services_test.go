@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"log"
+	"net/http"
 	"os"
 	"testing"
 	"time"
@@ -73,12 +74,29 @@ type Stock struct {
 	points *tcc.Handle[string]
 }
 
-// Take records an order's delivery under AT, and its points under TCC.
+// Take records an order's delivery under AT, and its points under TCC. The Java service bills it.
 func (s *Stock) Take(ctx context.Context, order string) (bool, error) {
 	if _, err := s.db.ExecContext(ctx, "INSERT INTO deliveries (id) VALUES (?)", order); err != nil {
 		return false, err
 	}
-	return true, s.points.Try(ctx, order)
+	if err := s.points.Try(ctx, order); err != nil {
+		return false, err
+	}
+	return true, bill(ctx)
+}
+
+func bill(ctx context.Context) error {
+	request := must(http.NewRequestWithContext(ctx, http.MethodPost, "http://127.0.0.1:8080/bill", nil))
+	request.Header.Set("TX_XID", xid.FromContext(ctx))
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return errors.New("billing answers " + response.Status)
+	}
+	return nil
 }
 
 func serveStock(ctx context.Context, c *client.Client, db *sql.DB, application *global.ApplicationConfig) error {
@@ -113,8 +131,10 @@ func placeOrders(ctx context.Context, c *client.Client, db *sql.DB, application 
 			log.Print("stopped ordering")
 			select {} // phase two goes on
 		}
+		var order string
 		err := c.TM().Run(ctx, tm.Options{Name: "order", Timeout: 15 * time.Second}, func(ctx context.Context) error {
-			order := xid.FromContext(ctx)
+			order = xid.FromContext(ctx)
+			log.Println("outcome of", order, unknown) // it stands if this process is killed
 			if _, err := db.ExecContext(ctx, "INSERT INTO orders (id) VALUES (?)", order); err != nil {
 				return err
 			}
@@ -124,6 +144,11 @@ func placeOrders(ctx context.Context, c *client.Client, db *sql.DB, application 
 			}
 			return err
 		})
+		if err == nil {
+			log.Println("outcome of", order, committed)
+		} else if order != "" && !errors.Is(err, tm.ErrOutcomeUnknown) {
+			log.Println("outcome of", order, rolledBack)
+		}
 		if err != nil {
 			log.Print(err)
 			<-time.After(20 * time.Millisecond) // do not spin during an outage

@@ -1,0 +1,80 @@
+package isolated
+
+import (
+	"database/sql"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+// What a caller was told of its transaction.
+const (
+	committed  = "committed"
+	rolledBack = "rolled-back"
+	unknown    = "unknown"
+)
+
+var outcomeLine = regexp.MustCompile(`outcome of (\S+) (` + committed + `|` + rolledBack + `|` + unknown + `)`)
+
+// outcomes returns the last outcome that a caller has logged for each XID, and how often each occurs.
+func outcomes(caller *process) (byXID map[string]string, counts map[string]int) {
+	byXID, counts = map[string]string{}, map[string]int{}
+	for _, line := range outcomeLine.FindAllStringSubmatch(caller.log(), -1) {
+		byXID[line[1]] = line[2]
+	}
+	for _, outcome := range byXID {
+		counts[outcome]++
+	}
+	return byXID, counts
+}
+
+// books are the services' databases, whose rows have XIDs as their keys, and the callers. A transaction of goCaller
+// writes to all three databases, and one of javaCaller to billing.
+type books struct {
+	orders, stock, billing *sql.DB
+	goCaller, javaCaller   *process
+}
+
+func (b books) awaitCommits(t *testing.T, after string) {
+	commits := func(caller *process) int { _, counts := outcomes(caller); return counts[committed] }
+	ofGo, ofJava := commits(b.goCaller), commits(b.javaCaller)
+	await(t, "Go and Java commit together after "+after, func() bool { return commits(b.goCaller) >= ofGo+5 })
+	await(t, "Java commits on its own", func() bool { return commits(b.javaCaller) >= ofJava+5 })
+}
+
+func (b books) requireBalance(t *testing.T) {
+	await(t, "no branch of Go is open", func() bool {
+		const undo = "SELECT COUNT(*) FROM undo_log WHERE log_status = 0"
+		return value[int](b.orders, undo)+value[int](b.stock, undo)+value[int](b.stock, "SELECT reserved FROM points") == 0
+	})
+	// Undo records say nothing here: a Java client that is killed leaves those of committed branches behind.
+	await(t, "Java's invoices are its paid charges", func() bool {
+		return value[int](b.billing, "SELECT COUNT(*) FROM charges WHERE state = 'reserved'") == 0 &&
+			slices.Equal(ids(b.billing, "invoices"), ids(b.billing, "charges WHERE state = 'paid'"))
+	})
+	orders, invoices := ids(b.orders, "orders"), ids(b.billing, "invoices")
+	require.Equal(t, orders, ids(b.stock, "deliveries"))
+	require.Len(t, orders, value[int](b.stock, "SELECT granted FROM points"))
+	require.Equal(t, orders, requireTrueOutcomes(t, b.goCaller, invoices), "each order has an invoice")
+	require.Len(t, invoices, len(orders)+len(requireTrueOutcomes(t, b.javaCaller, invoices)), "each invoice has a caller")
+}
+
+// requireTrueOutcomes compares what a caller was told with the invoices, and returns those of its transactions.
+func requireTrueOutcomes(t *testing.T, caller *process, invoices []string) []string {
+	byXID, counts := outcomes(caller)
+	t.Logf("%s was told: %v", caller.name, counts)
+	require.Positive(t, counts[rolledBack])
+	for x, outcome := range byXID {
+		if _, booked := slices.BinarySearch(invoices, x); outcome != unknown {
+			require.Equal(t, outcome == committed, booked, "%s was told that %s is %s", caller.name, x, outcome)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(invoices), func(x string) bool { return byXID[x] == "" })
+}
+
+func ids(db *sql.DB, from string) []string {
+	return slices.Sorted(strings.SplitSeq(value[string](db, "SELECT group_concat(id) FROM "+from), ","))
+}
