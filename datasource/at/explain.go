@@ -6,6 +6,8 @@ import (
 	"errors"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -35,4 +37,13 @@ func Explain(ctx context.Context, inner driver.Connector, cfg Config, query stri
 	}
 	e, err = c.exec.Explain(ctx, query, args)
 	return e, errors.Join(err, c.Close())
+}
+
+// CascadeRefusal names a Table that AT cannot protect from a cascade, and has the refusal as Err.
+type CascadeRefusal = plan.CascadeRefusal
+
+// CascadeRefusals lists the tables whose rows make AT refuse an update of some columns of a table, or, if updated is
+// nil, a DELETE, when foreign keys carry it to them. lookup returns the table that has a foreign key.
+func CascadeRefusals(table *schema.Table, updated []string, lookup func(schema.Reference) (*schema.Table, error)) []CascadeRefusal {
+	return plan.CascadeRefusals(table, updated, lookup)
 }

@@ -97,17 +97,16 @@ func TestWrappedStatementsThatAreRefused(t *testing.T) {
 	e := onPostgres(t, settings{}, "CREATE TABLE parent (id INT PRIMARY KEY, code INT UNIQUE)", "CREATE TABLE child (id INT PRIMARY KEY, parent INT REFERENCES parent ON DELETE CASCADE)",
 		"CREATE TABLE parted (id INT PRIMARY KEY, n INT) PARTITION BY RANGE (id)", "CREATE TABLE nokey (n INT)", "INSERT INTO parent VALUES (1, 1)")
 	for statement, why := range map[string]string{
-		"WITH gone AS (DELETE FROM parent RETURNING id) SELECT * FROM gone":                  "foreign keys",
-		"INSERT INTO parted SELECT 1, 2 ON CONFLICT (id) DO UPDATE SET n = 3":                "partitioned",
-		"WITH gone AS (DELETE FROM child RETURNING id + 1) SELECT * FROM gone":               "no plain names",
-		"WITH made AS (UPDATE nokey SET n = 1 RETURNING n) SELECT * FROM made":               "primary key",
-		"WITH moved AS (UPDATE parent SET id = 2 RETURNING id) SELECT * FROM moved":          "primary key",
-		"WITH gone AS (DELETE FROM child) SELECT * FROM parent FOR UPDATE":                   "FOR UPDATE",
-		"(WITH gone AS (DELETE FROM parent RETURNING id) SELECT * FROM gone)":                "a WITH clause that writes",
-		"INSERT INTO parent SELECT 2, 1 ON CONFLICT (code) DO UPDATE SET id = 3":             "primary key",
-		"MERGE INTO child USING parent AS p ON p.id = child.id WHEN MATCHED THEN DO NOTHING": "does nothing",
-		"MERGE INTO parent AS p USING child AS c ON p.id = c.id WHEN MATCHED THEN DELETE":    "foreign keys",
-		"WITH gone AS (DELETE FROM child RETURNING id), x AS (TRUNCATE parent) SELECT 1":     "this kind",
+		"WITH d AS (DELETE FROM parted) INSERT INTO parted SELECT 1, 2 ON CONFLICT (id) DO UPDATE SET n = 3": "partitioned",
+		"WITH gone AS (DELETE FROM child RETURNING id + 1) SELECT * FROM gone":                               "no plain names",
+		"WITH made AS (UPDATE nokey SET n = 1 RETURNING n) SELECT * FROM made":                               "primary key",
+		"WITH moved AS (UPDATE parent SET id = 2 RETURNING id) SELECT * FROM moved":                          "primary key",
+		"WITH gone AS (DELETE FROM child) SELECT * FROM parent FOR UPDATE":                                   "FOR UPDATE",
+		"(WITH gone AS (DELETE FROM parent RETURNING id) SELECT * FROM gone)":                                "a WITH clause that writes",
+		"INSERT INTO parent SELECT 2, 1 ON CONFLICT (code) DO UPDATE SET id = 3":                             "primary key",
+		"MERGE INTO child USING parent AS p ON p.id = child.id WHEN MATCHED THEN DO NOTHING":                 "does nothing",
+		"MERGE INTO parent AS p USING child AS c ON p.id = c.id WHEN MATCHED THEN DELETE":                    "foreign keys",
+		"WITH gone AS (DELETE FROM child RETURNING id), x AS (TRUNCATE parent) SELECT 1":                     "this kind",
 	} {
 		ctx, x := e.global()
 		_, err := e.db.ExecContext(ctx, statement)

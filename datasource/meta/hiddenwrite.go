@@ -46,7 +46,7 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 	if catalogues[d].callers == "" {
 		return nil, nil
 	}
-	writers, err := writingFunctions(ctx, conn, d)
+	writers, err := writingFunctions(ctx, conn, d, true)
 	if err != nil || len(writers) == 0 {
 		return nil, err
 	}
@@ -70,8 +70,18 @@ func HiddenWrites(ctx context.Context, conn Queryer, d schema.Dialect) (found []
 	return found, nil
 }
 
+// RefusedFunctions lists, in lower case, the functions that AT does not let a statement call, because they may change rows.
+func RefusedFunctions(ctx context.Context, conn Queryer, d schema.Dialect) ([]string, error) {
+	if catalogues[d].allFunctions == "" {
+		return nil, nil
+	}
+	writers, err := writingFunctions(ctx, conn, d, false)
+	return slices.Sorted(maps.Keys(writers)), err
+}
+
 // writingFunctions returns the names, in lower case, of the functions that may change rows, also through others.
-func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect) (map[string]bool, error) {
+// Those that are declared to read only count if withReaders is set.
+func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect, withReaders bool) (map[string]bool, error) {
 	rows, err := conn.Query(ctx, catalogues[d].allFunctions)
 	if err != nil {
 		return nil, fmt.Errorf("list the stored functions: %w", err)
@@ -81,6 +91,9 @@ func writingFunctions(ctx context.Context, conn Queryer, d schema.Dialect) (map[
 	for _, row := range rows {
 		r := record{values: row}
 		name, mayWrite, declared := strings.ToLower(r.text(0)), r.number(1) == 1, r.number(2) == 1
+		if !mayWrite && !withReaders {
+			continue
+		}
 		writes, calls := sqlparse.Body(d, r.text(3))
 		if mayWrite && (writes || declared) {
 			queue = append(queue, name)

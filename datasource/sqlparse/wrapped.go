@@ -1,6 +1,9 @@
 package sqlparse
 
-import "errors"
+import (
+	"errors"
+	"strings"
+)
 
 // Wrapped is a statement of PostgreSQL that changes rows which no query finds beforehand. It is
 // run as queries of a WITH clause, around which another query reads each row as it was before the
@@ -25,6 +28,9 @@ type Query struct {
 	// Results are the names of its result columns, for the queries that read it. "*" stands for
 	// all columns of its table.
 	Results []string
+	// Standalone is a DELETE as a statement of its own, with the queries that it may read. It is nil for other kinds,
+	// and if the DELETE may depend on a query that writes.
+	Standalone *Statement
 }
 
 const remedyResults = "list the columns behind RETURNING, and name expressions with AS"
@@ -64,6 +70,7 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 		return nil, err
 	}
 	all.Queries = append(all.Queries, main)
+	w.detachDeletes(all, ctes)
 	st := &Statement{Params: src.params, Calls: src.calls(), Wrapped: all, Returns: main.Changes == nil || main.Changes[0].Returns}
 	for _, q := range all.Queries {
 		if q.Changes != nil {
@@ -76,18 +83,60 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	return st, nil
 }
 
+// detachDeletes sets Query.Standalone. The walker is at the main query.
+func (w *walker) detachDeletes(all *Wrapped, ctes []cte) {
+	var reads []string
+	with, unusable := "WITH ", map[string]bool{}
+	if all.Recursive { // a query can name later ones
+		with += "RECURSIVE "
+		for _, c := range ctes {
+			name, _ := w.name(c.name.from)
+			unusable[name] = true
+		}
+	}
+	for i, q := range all.Queries {
+		own, body := "", span{w.at, len(w.tokens)}
+		if i < len(ctes) {
+			own, _ = w.name(ctes[i].name.from)
+			body = ctes[i].body
+		}
+		depends := false
+		for at := body.from; at < body.to && !depends; at++ {
+			name, ok := w.name(at)
+			depends = ok && name != own && unusable[name]
+		}
+		if unusable[own] = depends || q.Changes != nil; !unusable[own] {
+			reads = append(reads, q.Text)
+		} else if !depends && w.word(body.from, "DELETE") {
+			text := w.textOf(body.from, body.to)
+			if len(reads) > 0 {
+				text = with + strings.Join(reads, ", ") + " " + text
+			}
+			if one, err := w.change(text); err == nil {
+				all.Queries[i].Standalone = one.st
+			}
+		}
+	}
+}
+
+// change reads a query that writes.
+func (w *walker) change(text string) (*walker, error) {
+	src, err := scan(w.dialect, text)
+	if err != nil {
+		return nil, err
+	}
+	one := &walker{source: src, st: &Statement{}}
+	return one, one.with()
+}
+
 // queryOf reads the query of some tokens.
 func (w *walker) queryOf(from, to int) (q Query, err error) {
 	text := w.textOf(from, to)
 	if w.proveRead(from, 0) == nil {
 		return Query{Text: text}, w.readsOnly(from, to)
 	}
-	src, err := scan(w.dialect, text)
+	one, err := w.change(text)
 	if err != nil {
-		return q, err
-	}
-	one := &walker{source: src, st: &Statement{}}
-	if err := one.with(); err != nil {
 		return q, err
 	}
 	if q.Changes, q.Merges = one.merged, one.merged != nil; q.Changes == nil {
@@ -122,11 +171,12 @@ func (w *walker) results() (names []string, err error) {
 			to++
 		}
 		name, ok := w.name(to - 1)
+		qualifier, _ := w.name(from)
 		constant := to-from == 1 && !ok && !w.punct(from, '*')
 		switch {
 		case constant:
 			name = "?column?" // as PostgreSQL calls it
-		case w.punct(to-1, '*') && w.st.Joined == nil && (to-from == 1 || to-from == 3 && w.ownColumn(from)):
+		case w.punct(to-1, '*') && (to-from == 1 && w.st.Joined == nil || to-from == 3 && qualifier == w.st.Qualifier()):
 			name = "*"
 		case !ok || !(to-from == 1 || to-from == 3 && w.punct(to-2, '.') || w.word(to-2, "AS")):
 			return nil, Refuse("a query of a WITH clause whose result columns have no plain names", remedyResults)

@@ -138,6 +138,9 @@ func (s *shop) amend(buyer int) []statement {
 	remove := []statement{s.sql("DELETE FROM line WHERE id = ?", own+5), s.sql("DELETE FROM orders WHERE id = ?", own+5)}
 	if s.cascades {
 		remove = remove[1:]
+		if s.is(postgres) && buyer%2 == 0 {
+			remove[0] = s.sql("WITH gone AS (DELETE FROM orders WHERE id = ? RETURNING id) SELECT count(*) FROM gone", own+5)
+		}
 	}
 	return pick(s.generator, remove,
 		[]statement{s.sql("SELECT n FROM orders WHERE id = ? FOR UPDATE", own), s.sql("UPDATE orders SET code = ?, n = ? WHERE id = ?", own, fresh, own)},

@@ -29,6 +29,8 @@ type cascade struct {
 	selfUpdates bool
 	// merged means that it combines the cascades of several tables, each of which locks its own rekeyed rows.
 	merged bool
+	// secured are the tables under row-level security that foreign keys may change.
+	secured []securedTable
 }
 
 // rowSet is rows of one table that are about to change.
@@ -73,7 +75,10 @@ func findCascade(ctx context.Context, s *step, t plan.Target, rows image.Image) 
 		if err := checkUnproven(ctx, s, parent); err != nil {
 			return nil, err
 		}
-		keys, err := s.references().Referenced(ctx, parent.table, parent.rows, parent.table.Cascades(parent.updated))
+		keys, err := c.watchSecured(ctx, parent)
+		if err == nil {
+			keys, err = s.references().Referenced(ctx, parent.table, parent.rows, keys)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -131,22 +136,15 @@ func (f *rowFilter) pass(group string, set rowSet) (fresh []image.Row) {
 
 // readChildren reads and locks the rows that a foreign key changes along with parent.
 func readChildren(ctx context.Context, s *step, parent rowSet, key schema.Reference) (child rowSet, err error) {
-	action, change := "ON UPDATE", &sqlparse.Statement{Kind: sqlparse.Update, Set: key.Columns}
+	action, change := "ON UPDATE", plan.Cascaded(key, parent.updated)
 	if parent.updated == nil {
-		if action = "ON DELETE"; key.OnDelete == schema.Cascade {
-			change = &sqlparse.Statement{Kind: sqlparse.Delete}
-		}
+		action = "ON DELETE"
 	}
-	name := schema.FullName(key.Schema, key.Table)
-	what := fmt.Sprintf("rows of table %s refer to rows of table %s, with which the foreign key changes them (%s)", name, parent.table.Name, action)
-	if s.dialect.CheckSchema(key.Schema, key.Table) != nil {
-		return child, sqlparse.Refuse(what+", and row locks cover only the database of the data source",
-			"change or delete the rows of "+name+" first")
-	}
-	table, err := s.lookup(ctx, s.tx.conn.state.path, plan.Name{Schema: key.Schema, Table: key.Table})
-	target := plan.Target{Table: table, Statement: change}
+	what := fmt.Sprintf("rows of table %s refer to rows of table %s, with which the foreign key changes them (%s)",
+		schema.FullName(key.Schema, key.Table), parent.table.Name, action)
+	table, err := s.lookupChild(ctx, key)
 	if err == nil {
-		err = target.CheckUndoable()
+		err = plan.Target{Table: table, Statement: change}.CheckUndoable()
 	}
 	if s.refusedByCache = err != nil; err != nil {
 		return child, fmt.Errorf("%s: %w", what, err)
@@ -157,6 +155,15 @@ func readChildren(ctx context.Context, s *step, parent rowSet, key schema.Refere
 	s.tx.verify(table, change.Set)
 	rows, err := s.rows.ForChange(table, change.Set).Referring(ctx, parent.table, parent.rows, key, table, image.Columns(table))
 	return rowSet{table, rows, change.Set}, err
+}
+
+// lookupChild returns the table that has a foreign key.
+func (s *step) lookupChild(ctx context.Context, key schema.Reference) (*schema.Table, error) {
+	if s.dialect.CheckSchema(key.Schema, key.Table) != nil {
+		return nil, sqlparse.Refuse("row locks cover only the database of the data source",
+			"change or delete the rows of "+schema.FullName(key.Schema, key.Table)+" first")
+	}
+	return s.lookup(ctx, s.tx.conn.state.path, plan.Name{Schema: key.Schema, Table: key.Table})
 }
 
 // checkUnproven refuses to delete or correct rows that violate a constraint which was added without checking old rows.

@@ -15,6 +15,7 @@ import (
 // recorded as deleted: they get their keys back when their parents are restored.
 func (c *cascade) record(ctx context.Context) error {
 	journal := c.step.journal
+	c.step.tx.guard.secured = c.secured
 	var deleted []rowSet
 	for _, set := range slices.Backward(c.sets) {
 		after, err := readAfter(ctx, c.step, set.table, set.rows)

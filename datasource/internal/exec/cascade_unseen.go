@@ -15,6 +15,8 @@ type cascadeGuard struct {
 	tables []*schema.Table
 	// before is nil unless the guard is armed.
 	before map[dialect.WrittenTable]int64
+	// secured is for checkSecured, which notices hidden rows by their effect too.
+	secured []securedTable
 }
 
 // arm must precede the statement.

@@ -2,10 +2,12 @@ package exec
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
@@ -13,37 +15,60 @@ import (
 // maxCTEAttempts bounds how often a statement runs while others change its rows at the same time.
 const maxCTEAttempts = 20
 
-// writableCTE runs a rewritten statement that reads its before images from its own snapshot. If another transaction has
-// replaced one of the rows since, it runs again, with a newer snapshot.
+// cteWriter is a query of the statement that writes.
+type cteWriter struct {
+	plan.Target
+	// locked are the rows that were read before the statement, and missed those that the last attempt needed besides.
+	locked, missed image.Image
+	// cascade is that of the locked rows, or nil.
+	cascade *cascade
+	changes changesByKind
+}
+
+type changesByKind [sqlparse.Delete + 1]struct{ before, after image.Image }
+
+// writableCTE runs a rewritten statement that reads its before images from its own snapshot. It runs again if another
+// transaction has replaced one of the rows since, or if it has changed rows that should have been locked beforehand.
 func writableCTE(ctx context.Context, s *step) (Result, error) {
-	tables := make([]*schema.Table, len(s.Targets))
+	tables, writers := make([]*schema.Table, len(s.Targets)), make([]*cteWriter, len(s.Targets))
 	for i, t := range s.Targets {
-		tables[i] = t.Table
+		tables[i], writers[i] = t.Table, &cteWriter{Target: t}
 	}
 	cte := s.returner().CTE(s.Statement.Wrapped, tables)
-	for attempt, next := 1, "SAVEPOINT qiao_cte"; ; attempt, next = attempt+1, "ROLLBACK TO SAVEPOINT qiao_cte" {
-		if _, err := s.session.Exec(ctx, next); err != nil {
+	for attempt := 1; ; attempt++ {
+		for _, w := range writers { // outside of the savepoint, so that the locks outlast the attempt
+			if err := w.lock(ctx, s); err != nil {
+				return Result{}, err
+			}
+		}
+		if _, err := s.session.Exec(ctx, "SAVEPOINT qiao_cte"); err != nil {
 			return Result{}, err
 		}
-		result, err := runCTE(ctx, s, cte)
+		result, err := runCTE(ctx, s, cte, writers)
+		again := errors.Is(err, errNotLocked) || s.dialect.Classify(err).Is(dialect.ConcurrentUpdate)
+		if again && attempt == maxCTEAttempts {
+			return Result{}, fmt.Errorf("%w: %w", ErrRowsMoved, err)
+		} else if again {
+			_, err = s.session.Exec(ctx, "ROLLBACK TO SAVEPOINT qiao_cte")
+		}
 		if err == nil {
 			_, err = s.session.Exec(ctx, "RELEASE SAVEPOINT qiao_cte")
 		}
-		if !s.dialect.Classify(err).Is(dialect.ConcurrentUpdate) {
+		if err != nil || !again {
 			return result, err
 		}
-		if attempt == maxCTEAttempts {
-			return Result{}, fmt.Errorf("%w: %w", ErrRowsMoved, err)
-		}
+		s.changed = false
 	}
 }
 
-func runCTE(ctx context.Context, s *step, cte dialect.CTE) (Result, error) {
+func runCTE(ctx context.Context, s *step, cte dialect.CTE, writers []*cteWriter) (Result, error) {
 	out, err := s.send(ctx, Command{Statement: dialect.Statement{SQL: cte.SQL, Args: s.request.Args}, Fetch: Buffer, Extra: cte.Extra})
 	if err != nil {
 		return Result{}, err
 	}
-	changes := make([][sqlparse.Delete + 1]struct{ before, after image.Image }, len(s.Targets))
+	for _, w := range writers {
+		w.changes = changesByKind{}
+	}
 	visible := map[int]bool{}
 	for i, extra := range out.Extra {
 		row, err := cte.Decode(extra)
@@ -53,7 +78,7 @@ func runCTE(ctx context.Context, s *step, cte dialect.CTE) (Result, error) {
 		if err != nil {
 			return Result{}, err
 		}
-		c := &changes[row.Table][row.Kind]
+		c := &writers[row.Table].changes[row.Kind]
 		if row.Before != nil {
 			c.before.Rows = append(c.before.Rows, row.Before)
 		}
@@ -64,15 +89,11 @@ func runCTE(ctx context.Context, s *step, cte dialect.CTE) (Result, error) {
 			visible[i] = true
 		}
 	}
-	for i, byKind := range changes {
-		for _, c := range byKind {
-			if err := s.journal.record(s.Targets[i].Table, c.before, c.after); err != nil {
-				return Result{}, err
-			}
-		}
+	if err := checkLocked(ctx, s, writers); err != nil {
+		return Result{}, err
 	}
 	if out.Summary = affected(len(visible)); out.Rows != nil {
 		out.Rows.Filter(func(i int) bool { return visible[i] })
 	}
-	return out.Result, nil
+	return out.Result, recordCTE(ctx, s, writers)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -75,6 +76,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if s.OneWay() {
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
+	e.Notes = append(e.Notes, cascadeNotes(ctx, s)...)
 	e.Notes = append(e.Notes, c.hiddenWrites(ctx, query+" "+strings.Join(e.Tables, " "))...)
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
@@ -97,6 +99,20 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		e.Notes = append(e.Notes, "it waits for pending changes of counters only if it matches their row")
 	}
 	return e, err
+}
+
+// cascadeNotes describes the refusals that depend on whether any rows refer to those of the statement.
+func cascadeNotes(ctx context.Context, s *step) (notes []string) {
+	if !plan.Writes(s.Statement) {
+		return nil
+	}
+	lookup := func(key schema.Reference) (*schema.Table, error) { return s.lookupChild(ctx, key) }
+	for _, t := range s.Targets {
+		for _, r := range plan.CascadeRefusals(t.Table, t.Updated(), lookup) {
+			notes = append(notes, fmt.Sprintf("it is refused if it cascades to rows of %s: %v", r.Table, r.Err))
+		}
+	}
+	return notes
 }
 
 // hiddenWrites describes the functions that may change rows when a text uses the objects that it names.

@@ -32,7 +32,8 @@ func guardTriggers(ctx context.Context, s *step) (result Result, err error) {
 	if result, err = s.runStrategy(ctx); err != nil {
 		return result, err
 	}
-	if err = checkHiddenWrites(s); err == nil && slices.ContainsFunc(j.recent, func(c rollback.Change) bool { return needsTrial(s, c) }) {
+	if err = cmp.Or(checkHiddenWrites(s), checkSecured(ctx, s)); err == nil &&
+		slices.ContainsFunc(j.recent, func(c rollback.Change) bool { return needsTrial(s, c) }) {
 		err = tryUndo(ctx, s)
 	}
 	switch {
@@ -57,7 +58,7 @@ func needsTrial(s *step, c rollback.Change) bool {
 				!slices.ContainsFunc(t.Updated(), func(set string) bool { return strings.EqualFold(set, name) })
 		})
 	}
-	return s.OneWay() || slices.ContainsFunc(c.Table.Triggers, func(r schema.Trigger) bool {
+	return s.policiesMayForbid() || slices.ContainsFunc(c.Table.Triggers, func(r schema.Trigger) bool {
 		if c.Kind == sqlparse.Update {
 			return r.Update || r.Name == schema.Unseen && slices.ContainsFunc(c.Assigned(), unexplained)
 		}
@@ -112,7 +113,10 @@ func tryUndo(ctx context.Context, s *step) error {
 
 // forbidden reports whether a trial has failed because of row-level security.
 func forbidden(s *step, err error) bool {
-	return errors.Is(err, rollback.ErrHidden) || s.OneWay() && s.dialect.Classify(err).Is(dialect.Denied)
+	class := s.dialect.Classify(err)
+	// A row that SET NULL has moved out of sight is recorded as deleted, and then is in the way of its own undo.
+	lostSight := len(s.tx.guard.secured) > 0 && (class.Is(dialect.Duplicate) || errors.Is(err, rollback.ErrDirty))
+	return errors.Is(err, rollback.ErrHidden) || s.policiesMayForbid() && class.Is(dialect.Denied) || lostSight
 }
 
 // tryAsOwnRole repeats a trial with the data source's role, which may own the table, and records that for the rollback.

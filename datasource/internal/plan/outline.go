@@ -58,7 +58,8 @@ func (p Plan) steps() (steps []Step) {
 		return steps
 	}
 	for i, t := range p.Targets {
-		if is(Images, ImagesByKeys, MultiTable, ImageReturning, PipelinedImage) || len(p.Conflicts) > 0 {
+		if is(Images, ImagesByKeys, MultiTable, ImageReturning, PipelinedImage) || len(p.Conflicts) > 0 ||
+			is(WritableCTE) && len(t.Cascades()) > 0 {
 			steps = append(steps, Step{"before image", i == 0})
 			add(t.View != nil && len(p.Conflicts) == 0, "rows beneath the view")
 			add(len(t.Cascades()) > 0, "look for referring rows")
@@ -68,6 +69,7 @@ func (p Plan) steps() (steps []Step) {
 	add(is(KeylessPredicted), "convert the values")
 	add(is(WritableCTE, InsertByRange), "SAVEPOINT")
 	steps = append(steps, Step{"statement", is(Returning, PipelinedImage) && !p.Statement.Returns})
+	add(is(WritableCTE) && slices.ContainsFunc(p.Targets, Target.UpsertsPartitions), "check that the rows are new; if not, lock them and run again")
 	add(is(WritableCTE), "RELEASE SAVEPOINT")
 	for _, t := range p.Targets {
 		add(is(LockThenSelect), "select the keys")

@@ -182,7 +182,7 @@ func (p Plan) writableCTE() (Plan, error) {
 		for i, st := range q.Changes {
 			t, err := p.target(st)
 			if err == nil {
-				err = checkCTE(t)
+				err = checkCTE(t, q.Merges)
 			}
 			if err != nil {
 				return p, err
@@ -196,5 +196,5 @@ func (p Plan) writableCTE() (Plan, error) {
 				"use INSERT … ON CONFLICT DO UPDATE")
 		}
 	}
-	return p, nil
+	return p, checkPartitionUpserts(p.Targets)
 }

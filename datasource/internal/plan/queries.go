@@ -74,3 +74,15 @@ func (p Plan) Locking(t Target, columns []schema.Column) dialect.Statement {
 	}
 	return p.Matching(t, columns).Text(p.Dialect.ForUpdate(lock, of)).Statement
 }
+
+// Foresee returns the query that locks the rows which a DELETE of a WritableCTE will probably choose. It is false if
+// there is none, or if no foreign key makes it necessary.
+func (p Plan) Foresee(t Target, columns []schema.Column) (dialect.Statement, bool) {
+	for _, q := range p.Statement.Wrapped.Queries {
+		if q.Standalone != nil && q.Changes[0] == t.Statement && len(t.Cascades()) > 0 {
+			p.Statement = q.Standalone
+			return p.Locking(t, columns), true
+		}
+	}
+	return dialect.Statement{}, false
+}

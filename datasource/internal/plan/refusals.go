@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -79,24 +80,43 @@ func (t Target) CheckUndoable() error {
 	return nil
 }
 
-// checkCTE refuses what would need a before image in advance.
-func checkCTE(t Target) error {
+// checkCTE refuses a change that WritableCTE cannot follow.
+func checkCTE(t Target, merges bool) error {
 	st := t.Statement
 	for i, name := range st.Set {
 		if t.Table.IsKey(name) && !keeps(st.SetTo[i]) {
 			return KeyChanged(t.Table, name)
 		}
 	}
-	var reason string
-	switch {
-	case t.Table.Partitioned && st.Conflict == sqlparse.Change: // its result does not tell new rows from updated ones
-		reason = "an INSERT that updates rows which are not known beforehand, on a partitioned table"
-	case len(t.Cascades()) > 0:
-		reason = "foreign keys may change other rows along with those of a statement whose rows are not known beforehand"
-	default:
-		return nil
+	if len(t.Cascades()) > 0 && (st.Kind != sqlparse.Delete || merges) {
+		return sqlparse.Refuse("table "+t.Table.Name+": foreign keys may change other rows along with those of an update or MERGE "+
+			"whose rows are not known beforehand", sqlparse.RemedyReadFirst)
 	}
-	return sqlparse.Refuse("table "+t.Table.Name+": "+reason, sqlparse.RemedyReadFirst)
+	return nil
+}
+
+// UpsertsPartitions reports whether the statement's result does not tell new rows from updated ones.
+func (t Target) UpsertsPartitions() bool {
+	return t.Table.Partitioned && t.Statement.Conflict == sqlparse.Change
+}
+
+// checkPartitionUpserts refuses other changes that may touch the rows of such an upsert. New rows are recognized by
+// having no row lock, and the check of a foreign key would leave one.
+func checkPartitionUpserts(targets []Target) error {
+	for i, t := range targets {
+		for j, other := range targets {
+			if i != j && t.UpsertsPartitions() && (len(t.Table.References) > 0 || ShareRows(t.Table, other.Table)) {
+				return sqlparse.Refuse("table "+t.Table.Name+": an upsert on a partitioned table, beside a query that may change its rows or refer to them",
+					"run the upsert as a statement of its own")
+			}
+		}
+	}
+	return nil
+}
+
+// ShareRows reports whether two tables are the same, or parts of one partitioned table.
+func ShareRows(a, b *schema.Table) bool {
+	return cmp.Or(a.Root, a.FullName()) == cmp.Or(b.Root, b.FullName())
 }
 
 // KeyChanged returns an ErrPrimaryKeyChanged.

@@ -1,5 +1,9 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
+  - package: cmd/qiao
+    tests: [TestUndoTableRefusesWhatItCannotUse]
+    output: 'add --driver pgx'
+    corrects: a URL of PostgreSQL was refused without --driver
   - package: client/http
     tests: [TestTheHeaderIsWrittenAsSeataDoes]
     output: Qiao-Call

@@ -1,5 +1,13 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
+  - package: cmd/qiao
+    tests: [TestUndoTableRefusesWhatItCannotUse]
+    output: 'add --driver pgx'
+    corrects: a URL of PostgreSQL was refused without --driver
+  - package: datasource/at
+    tests: [TestWrappedStatementsThatAreRefused]
+    output: 'DELETE FROM parent RETURNING id|INSERT INTO parted'
+    corrects: AT refused a cascading DELETE in a WITH clause, and upserts of computed values on partitioned tables
   - package: client/http
     tests: [TestTheHeaderIsWrittenAsSeataDoes]
     output: Qiao-Call

@@ -97,7 +97,7 @@ func (c writer) added() []string {
 	switch {
 	case c.Merges:
 		action = "merge_action()"
-	case c.Changes[0].Conflict == sqlparse.Change:
+	case c.Changes[0].Conflict == sqlparse.Change && !c.table.Partitioned: // in partitions, the caller tells them apart
 		action = "CASE WHEN CAST(" + q + ".xmax AS text) = '0' THEN 'INSERT' ELSE 'UPDATE' END"
 	}
 	xmin := "CAST(" + q + ".xmin AS text)"

@@ -64,7 +64,7 @@ func changedRows(ctx context.Context, s dialect.Session, schemaName, table strin
 		return 0, fmt.Errorf("count the changed rows of table %s: %w", table, err)
 	}
 	if count == "" {
-		return 0, fmt.Errorf("cannot tell whether rows of table %s refer to the inserted ones: "+
+		return 0, fmt.Errorf("cannot tell whether foreign keys change hidden rows of table %s: "+
 			"turn PostgreSQL's track_counts on, unless that table was just renamed or dropped", table)
 	}
 	return dialect.Int(count)
