@@ -46,7 +46,7 @@ A NOTE is about what may be in order.`,
 		RunE: d.run,
 	}
 	d.flags(cmd.Flags())
-	cmd.Flags().StringVar(&d.driver, "driver", "", "of --dsn: mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a DSN of PostgreSQL, otherwise mysql)")
+	cmd.Flags().StringVar(&d.driver, "driver", "", "of --dsn: "+driverUsage)
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "a service's `database`, as the service names it")
 	cmd.Flags().StringVar(&d.trustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
 	return cmd
@@ -61,11 +61,7 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 	if err == nil && d.dsn != "" {
-		if d.driver == "" {
-			if d.driver = "mysql"; driverOf(d.dsn) == "pgx" {
-				d.driver = "pgx"
-			}
-		}
+		d.driver = cmp.Or(d.driver, defaultDriver(d.dsn))
 		err = cmp.Or(checkDatabase(d.driver, d.dsn), existingFile(d.driver, d.dsn))
 	}
 	if err != nil {

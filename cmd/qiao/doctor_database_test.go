@@ -70,6 +70,28 @@ func TestDoctorListsTheTablesThatATRefuses(t *testing.T) {
 		require.NotContains(t, out, "on tally")
 		require.Contains(t, e.doctor(server, "--json"), `"table":"acct","statements":["UPDATE"]`)
 		require.NotContains(t, e.doctor(server, "--trusted-triggers", "other, acct.counts"), "on acct")
+
+		e.exec("CREATE TABLE post (id int PRIMARY KEY, tally int, FOREIGN KEY (tally) REFERENCES tally (id) ON DELETE CASCADE)",
+			"CREATE TABLE tag (post int, FOREIGN KEY (post) REFERENCES post (id) ON DELETE CASCADE)")
+		switch e.driver {
+		case "mysql":
+			e.exec("CREATE PROCEDURE clean() DELETE FROM tally")
+		case "pgx":
+			e.exec("CREATE PROCEDURE clean() LANGUAGE sql AS 'DELETE FROM tally'",
+				"CREATE FUNCTION bump() RETURNS int LANGUAGE sql AS 'UPDATE tally SET n = 1 RETURNING n'",
+				"CREATE FUNCTION total() RETURNS bigint LANGUAGE sql AS 'SELECT sum(n) FROM tally'")
+		}
+		out = e.doctor(server)
+		require.Regexp(t, "(?s)NOTE +tables: AT may refuse DELETE on post: it cascades to tag.*DELETE on tally: it cascades to tag", out)
+		if e.driver != "sqlite" {
+			require.Contains(t, out, "NOTE    tables: AT refuses calls of procedures: clean\n")
+		}
+		if e.driver == "pgx" {
+			require.Contains(t, out, "NOTE    tables: AT refuses calls of functions that may change rows: bump\n")
+		}
+		out, err := command("explain", "--dsn", e.dsn, "DELETE FROM tally WHERE id = 1")
+		require.NoError(t, err)
+		require.Regexp(t, "refused if it cascades to rows of tag: .*no primary key", out)
 	})
 }
 

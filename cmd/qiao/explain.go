@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,11 +33,19 @@ func newExplainCommand() *cobra.Command {
 		Long: `explain plans one statement as AT does in a global transaction, without running it.
 It reads the database's catalogue, changes nothing, and needs no coordinator. Connect
 as the service does, since privileges matter. It exits with 1 if AT would refuse the
-statement. Refusals that depend on the rows show only when it runs.`,
+statement. Its notes name refusals that depend on the rows, as far as the schema shows them.`,
 		Example: `  qiao explain --dsn 'app:secret@tcp(127.0.0.1:3306)/shop' 'UPDATE stock SET n = n - ? WHERE id = ?' 2 4711
   qiao explain --dsn 'postgres://app:secret@127.0.0.1/shop' --json 'DELETE FROM orders WHERE id = $1'
   qiao explain --dsn shop.db "INSERT INTO paid VALUES (1, 20)"`,
+		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			args, err := parseAroundSQL(cmd, args)
+			if err != nil {
+				return cmd.FlagErrorFunc()(cmd, err)
+			}
+			if help, _ := cmd.Flags().GetBool("help"); help {
+				return cmd.Help()
+			}
 			if cfg.DSN == "" || len(args) == 0 {
 				return usageError{errors.New("give the database with --dsn, and one statement in quotes")}
 			}
@@ -65,6 +74,28 @@ statement. Refusals that depend on the rows show only when it runs.`,
 	flags.StringVar(&cfg.TrustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
 	flags.BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd
+}
+
+// sqlWithDash matches what only looks like a flag: a statement that begins with a comment, as sqlc's do, and a negative number.
+var sqlWithDash = regexp.MustCompile(`^(--[^=]*\s|--\W|-\.?\d)`)
+
+// parseAroundSQL parses the flags, and returns the other arguments.
+func parseAroundSQL(cmd *cobra.Command, args []string) (rest []string, err error) {
+	const mask = "\x00" // no command line has it
+	args = slices.Clone(args)
+	for i := 0; i < len(args); i++ {
+		name, long := strings.CutPrefix(args[i], "--")
+		if flag := cmd.Flags().Lookup(name); long && flag != nil && flag.NoOptDefVal == "" {
+			i++ // its value
+		} else if sqlWithDash.MatchString(args[i]) {
+			args[i] = mask + args[i]
+		}
+	}
+	err = cmd.Flags().Parse(args)
+	for _, arg := range cmd.Flags().Args() {
+		rest = append(rest, strings.TrimPrefix(arg, mask))
+	}
+	return rest, err
 }
 
 // explainFor leaves the counters out if the coordinator at target cannot share locks, as a service would.

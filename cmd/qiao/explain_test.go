@@ -32,6 +32,13 @@ func TestExplain(t *testing.T) {
 	require.ErrorContains(t, err, "no primary key")
 	assert.Contains(t, out, `{"refusal":`)
 
+	out, err = command("explain", "-- name: Take :exec\nUPDATE stock SET n = ? WHERE id = ?", "-2", "-7", "--dsn", file)
+	require.NoError(t, err)
+	assert.Contains(t, out, "stock:-7")
+	out, err = command("explain", "-h")
+	require.NoError(t, err)
+	assert.Contains(t, out, "Usage:")
+
 	target := servertest.Start(t)
 	for set, want := range map[string]string{
 		"n = n - 1": "images, as a debit",
@@ -55,6 +62,7 @@ func TestExplain(t *testing.T) {
 
 	for message, args := range map[string][]string{
 		"one statement in quotes": {},
+		"unknown flag":            {"--jsno", "SELECT 1"},
 		"one at a time":           {"DELETE FROM stock; DELETE FROM stock"},
 		"1 placeholders":          {"DELETE FROM stock WHERE id = ?", "1", "2"},
 		"no such table":           {"DELETE FROM nothing"},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -22,7 +23,8 @@ import (
 type sagaDatabase struct{ driver, dsn, prefix string }
 
 func (d *sagaDatabase) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&d.driver, "driver", "mysql", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite")
+	cmd.Flags().StringVar(&d.driver, "driver", "", driverUsage)
+	cmd.PreRun = func(*cobra.Command, []string) { d.driver = cmp.Or(d.driver, defaultDriver(d.dsn)) }
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "the `database` with the log: user:password@tcp(host:port)/name, postgres://…, or a file")
 	cmd.Flags().StringVar(&d.prefix, "table-prefix", "seata_", "prefix of the tables' names")
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"encoding/json"
@@ -115,7 +116,7 @@ func (f *tables) command(cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd.OutOrStdout()) }
 	flags := cmd.Flags()
-	flags.StringVar(&f.driver, "driver", "mysql", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite")
+	flags.StringVar(&f.driver, "driver", "", driverUsage)
 	flags.StringVar(&f.dsn, "dsn", "", "the `database`: user:password@tcp(host:port)/name, postgres://user:password@host:port/name, or a file")
 	flags.BoolVar(&f.print, "print", false, "print the statements and change nothing")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as one JSON object")
@@ -123,6 +124,7 @@ func (f *tables) command(cmd *cobra.Command) *cobra.Command {
 }
 
 func (f *tables) run(ctx context.Context, out io.Writer) error {
+	f.driver = cmp.Or(f.driver, defaultDriver(f.dsn))
 	if err := checkDatabase(f.driver, f.dsn); err != nil {
 		return err
 	}
@@ -157,6 +159,16 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	}
 	_, err = fmt.Fprintln(out, "the database is ready for "+f.ready)
 	return err
+}
+
+const driverUsage = "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a DSN of PostgreSQL, otherwise mysql)"
+
+// defaultDriver never chooses SQLite, because the name of a file can be a DSN of MySQL too.
+func defaultDriver(dsn string) string {
+	if driverOf(dsn) == "pgx" && !strings.Contains(dsn, "tcp(") {
+		return "pgx"
+	}
+	return "mysql"
 }
 
 // checkDatabase reports whether --driver and --dsn fit together; see also existingFile.

@@ -125,11 +125,21 @@ func TestUndoTableRefusesWhatItCannotUse(t *testing.T) {
 		{[]string{"--driver", "pgx", "--dsn", "postgres://h:x/"}, false, "cannot parse"},
 		{[]string{"--dsn", "root@tcp(127.0.0.1:1)/orders"}, false, "no database server answers"},
 		{[]string{"--driver", "pgx", "--dsn", "postgres://u:p@127.0.0.1:1/orders"}, false, "no database server answers"},
-		{[]string{"--dsn", "postgres://u:p@127.0.0.1:1/orders"}, true, "add --driver pgx"},
+		{[]string{"--driver", "mysql", "--dsn", "postgres://u:p@127.0.0.1:1/orders"}, true, "add --driver pgx"},
 		{[]string{"--dsn", "mysql://root@127.0.0.1:1/orders"}, true, "user:password@tcp(host:port)/name"},
 	} {
 		_, err := undoTable(c.args...)
 		require.ErrorContains(t, err, c.says)
 		assert.Equal(t, c.usage, errors.As(err, new(usageError)), "%v", c.args)
+	}
+}
+
+func TestTheDriverFollowsFromADSNOfPostgreSQL(t *testing.T) {
+	t.Parallel()
+	dsn := testenv.PostgreSQL(t)
+	for _, args := range [][]string{{"undo-table"}, {"fence-table"}, {"outbox-table"}, {"inbox-table"}, {"saga", "tables"}} {
+		out, err := command(args[0], append(args[1:], "--json", "--dsn", dsn)...)
+		require.NoError(t, err, args)
+		assert.Contains(t, out, `"driver":"pgx"`)
 	}
 }

@@ -3,6 +3,7 @@
 package dbcheck
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/at"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
@@ -66,6 +68,17 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 	for _, spot := range spots {
 		findings = append(findings, Finding{Found: spot.Reason, Remedy: spot.Remedy})
 	}
+	routines, err := refusedRoutines(ctx, conn, d)
+	findings, unread = append(findings, routines...), cmp.Or(unread, err)
+	children := map[[2]string]*schema.Table{}
+	child := func(key schema.Reference) (_ *schema.Table, err error) {
+		name := [2]string{key.Schema, key.Table}
+		if children[name] == nil {
+			children[name], err = catalogue.Lookup(ctx, conn, "", key.Schema, key.Table)
+			catalogue.Clear()
+		}
+		return children[name], err
+	}
 	for i, row := range rows {
 		if s.Progress != nil {
 			s.Progress(i, len(rows))
@@ -76,6 +89,7 @@ func Tables(ctx context.Context, db *sql.DB, d schema.Dialect, s Survey) (findin
 		switch {
 		case err == nil:
 			findings = append(findings, refusals(table)...)
+			findings = append(findings, refusedCascades(table, child)...)
 		case session.PingContext(ctx) != nil:
 			return findings, err
 		case !errors.Is(err, meta.ErrNoTable):
@@ -115,6 +129,23 @@ func refusals(table *schema.Table) (findings []Finding) {
 		findings = append(findings, refusal("may refuse", table.Name, h))
 	}
 	return slices.CompactFunc(findings, func(a, b Finding) bool { return a.Found == b.Found })
+}
+
+// refusedCascades has a finding for each change of a table that foreign keys may carry to one which AT cannot protect.
+func refusedCascades(table *schema.Table, child func(schema.Reference) (*schema.Table, error)) (findings []Finding) {
+	check := func(h schema.Hazard, updated []string) {
+		for _, r := range at.CascadeRefusals(table, updated, child) {
+			h.Reason, h.Remedy = "it cascades to "+r.Table+", and is refused if that changes rows there", r.Err.Error()
+			findings = append(findings, refusal("may refuse", table.Name, h))
+		}
+	}
+	check(schema.Hazard{Delete: true}, nil)
+	for _, c := range table.Columns {
+		if !table.IsKey(c.Name) {
+			check(schema.Hazard{Update: true, Column: c.Name}, []string{c.Name})
+		}
+	}
+	return findings
 }
 
 func refusal(verb, table string, h schema.Hazard) Finding {

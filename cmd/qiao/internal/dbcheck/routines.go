@@ -1,0 +1,47 @@
+package dbcheck
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// listOpaqueRoutines asks for procedures, and for functions that the user cannot read and that may write.
+var listOpaqueRoutines = map[schema.Dialect]string{
+	schema.MySQL: `SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = DATABASE()
+		AND (routine_type = 'PROCEDURE' OR routine_definition IS NULL AND sql_data_access = 'CONTAINS SQL') ORDER BY 1`,
+	schema.PostgreSQL: `SELECT DISTINCT p.proname::text, 'PROCEDURE' FROM pg_catalog.pg_proc AS p WHERE p.prokind = 'p' AND NOT EXISTS
+		(SELECT 1 FROM pg_catalog.pg_depend AS e WHERE e.classid = p.tableoid AND e.objid = p.oid AND e.deptype = 'e') ORDER BY 1`,
+}
+
+// refusedRoutines names the stored functions and procedures through which a service cannot write under AT.
+func refusedRoutines(ctx context.Context, conn meta.Queryer, d schema.Dialect) (findings []Finding, err error) {
+	functions, err := meta.RefusedFunctions(ctx, conn, d)
+	if err != nil || listOpaqueRoutines[d] == "" {
+		return nil, err
+	}
+	rows, err := conn.Query(ctx, listOpaqueRoutines[d])
+	opaque := map[string][]string{}
+	for _, row := range rows {
+		opaque[text(row[1])] = append(opaque[text(row[1])], text(row[0]))
+	}
+	add := func(found string, names []string) {
+		const shown = 10
+		if len(names) > shown {
+			names = append(names[:shown], fmt.Sprintf("and %d more", len(names)-shown))
+		}
+		if len(names) > 0 {
+			findings = append(findings, Finding{
+				Found:  found + ": " + strings.Join(names, ", "),
+				Remedy: "if global transactions write through them, run their statements from the program, or open the database with XA",
+			})
+		}
+	}
+	add("AT refuses calls of functions that may change rows", functions)
+	add("AT refuses calls of procedures", opaque["PROCEDURE"])
+	add("AT may refuse calls of functions whose text this user cannot read", opaque["FUNCTION"])
+	return findings, err
+}
