@@ -78,14 +78,14 @@ type work struct {
 }
 
 var works = []work{
-	{"update", 2, 4, 1, 8, func(ctx context.Context, db *sql.DB) error {
+	{"update", 2, 2, 1, 8, func(ctx context.Context, db *sql.DB) error {
 		return update(ctx, db, 1)
 	}},
-	{"insert", 2, 4, 1, 8, func(ctx context.Context, db *sql.DB) error {
+	{"insert", 2, 2, 1, 8, func(ctx context.Context, db *sql.DB) error {
 		_, err := db.ExecContext(ctx, "INSERT INTO cost (name, n) VALUES (?, ?)", "new", 1)
 		return err
 	}},
-	{"transaction of 3 updates", 8, 10, 5, 14, func(ctx context.Context, db *sql.DB) error {
+	{"transaction of 3 updates", 8, 4, 5, 14, func(ctx context.Context, db *sql.DB) error {
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err
@@ -103,7 +103,7 @@ var works = []work{
 		return err
 	}},
 	// One query finds out that nothing refers to the row.
-	{"insert and delete with a foreign key", 4, 8, 2, 17, func(ctx context.Context, db *sql.DB) error {
+	{"insert and delete with a foreign key", 4, 6, 2, 17, func(ctx context.Context, db *sql.DB) error {
 		if _, err := db.ExecContext(ctx, "INSERT INTO parent (id) VALUES (?)", 1); err != nil {
 			return err
 		}

@@ -15,7 +15,9 @@ import (
 
 // physical is a connection to the database.
 type physical struct {
-	conn driver.Conn
+	// epoch counts the calls of ForgetPrepared.
+	epoch int
+	conn  driver.Conn
 	// pgx is set if that is the driver.
 	pgx *pgx.Conn
 	// tracesQueriesOnly means that its tracer would miss the statements of a batch.
@@ -34,6 +36,7 @@ func (p *physical) ForgetPrepared() {
 		_ = e.Value.Close()
 	}
 	p.prepared = nil
+	p.epoch++
 }
 
 func (p *physical) close() error {

@@ -32,7 +32,7 @@ func (e *env) user(grants ...string) driver.Connector {
 	if e.dialect == schema.PostgreSQL {
 		return roleConnector{e.inner, user}
 	}
-	connector, err := mysql.NewConnector(e.login(user))
+	connector, err := at.NewMySQL(e.login(user))
 	require.NoError(e.t, err)
 	return connector
 }

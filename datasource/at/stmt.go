@@ -20,6 +20,8 @@ type stmt struct {
 	query        string
 	// parsed is nil until the statement first runs in a global transaction.
 	parsed *sqlparse.Statement
+	// epoch is that of the connection when inner was prepared.
+	epoch int
 }
 
 // text is what the driver is given, which differs where the database itself lacks FOR UPDATE.
@@ -45,7 +47,7 @@ func (s *stmt) bind(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	s.inner, c.bound[s] = inner, struct{}{}
+	s.inner, s.epoch, c.bound[s] = inner, c.epoch, struct{}{}
 	return nil
 }
 
@@ -125,5 +127,8 @@ func (s *stmt) attempt(ctx context.Context, scope exec.Scope, args []driver.Name
 	}
 	s.conn.inner.running = s
 	defer func() { s.conn.inner.running = nil }()
-	return s.conn.exec.Execute(ctx, scope, exec.Request{SQL: s.query, Args: values(args), Query: query, Parsed: s.parsed})
+	return s.conn.exec.Execute(ctx, scope, exec.Request{
+		SQL: s.query, Args: values(args), Query: query, Parsed: s.parsed, Prepared: true,
+		Stepwise: s.inner != nil && s.epoch != s.conn.inner.epoch, // its text may mean something else by now
+	})
 }

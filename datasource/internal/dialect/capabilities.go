@@ -66,6 +66,8 @@ type Capabilities struct {
 
 	// Pipelining means that it is safe to send several statements in one round trip.
 	Pipelining bool
+	// OneTrip means that a change may be among them, between its images, and that the dialect implements KeyNamer.
+	OneTrip bool
 	// TextRounds means that only prepared statements return all digits of a floating-point number.
 	TextRounds bool
 	// Embedded means that there is no server: parsing costs more than executing, and the driver splits
@@ -123,6 +125,12 @@ type KeyFinder interface {
 	Evaluate(expression string) string
 	// Evaluated converts that column's value, which is not NULL, and returns it also as a literal for the column c.
 	Evaluated(c schema.Column, v any) (value any, literal string, err error)
+}
+
+// KeyNamer is a database in which a query can name the keys that the preceding INSERT has generated.
+type KeyNamer interface {
+	// GeneratedKey is the expression for the key of its row i, counted from 0.
+	GeneratedKey(i int) string
 }
 
 // UpsertGuard is a database in which the search for a missing row locks a gap, and an upsert can be made to fail instead.

@@ -29,19 +29,24 @@ func readBefore(ctx context.Context, s *step, t plan.Target) (b before, err erro
 	if t, b.rows, err = lockBefore(ctx, s, t); err != nil {
 		return b, fmt.Errorf("before image of table %s: %w", t.Table.Name, wrap.Unanswered(err))
 	}
-	if err = s.journal.checkSize(t.Table, b.rows); err == nil && t.Statement.Kind == sqlparse.Delete {
-		err = s.journal.source.UndoLog.CheckRestorable(t.Table, b.rows)
-	}
-	if err == nil {
-		err = checkKeysStay(ctx, s, t, b.rows)
-	}
-	if err == nil {
+	if err = checkBefore(ctx, s, t, b.rows); err == nil {
 		b.cascade, err = findCascade(ctx, s, t, b.rows)
 	}
 	if err == nil && (s.Strategy == plan.Images || s.Strategy == plan.ImageReturning) && len(b.rows.Rows) < max(len(s.KnownRows().Rows), 1) {
 		err = s.expectLateRows(ctx)
 	}
 	return b, err
+}
+
+// checkBefore refuses a change of rows that could not be recorded or undone.
+func checkBefore(ctx context.Context, s *step, t plan.Target, rows image.Image) (err error) {
+	if err = s.journal.checkSize(t.Table, rows); err == nil && t.Statement.Kind == sqlparse.Delete {
+		err = s.journal.source.UndoLog.CheckRestorable(t.Table, rows)
+	}
+	if err != nil {
+		return err
+	}
+	return checkKeysStay(ctx, s, t, rows)
 }
 
 // lockBefore reads and locks the rows of a target. ORMs assign all columns, also those that foreign keys refer to. If

@@ -47,6 +47,8 @@ type Request struct {
 	Query bool
 	// Parsed is set for a prepared statement, whose meaning was fixed when it was prepared.
 	Parsed *sqlparse.Statement
+	// Prepared means that the application has prepared it. Stepwise keeps its text from being sent along with its images.
+	Prepared, Stepwise bool
 
 	// locksRead means that it reads tables under LockReads.
 	locksRead bool

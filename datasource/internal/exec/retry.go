@@ -53,7 +53,7 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		switch {
 		case errors.Is(err, errSchemaChanged):
 			replans++
-			again = replans <= maxReplans
+			again, r.Stepwise = replans <= maxReplans, true // which keeps its lock against the next migration
 		case errors.Is(err, errRanEarly):
 			again = true
 		case s.lateRows && t.restartable() && errors.Is(err, ErrRowsMoved) && rematches < maxRematches:

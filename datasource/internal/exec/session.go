@@ -114,14 +114,21 @@ func (s *session) carry(ctx context.Context, writes bool, queries ...dialect.Sta
 	if err != nil {
 		return nil, err
 	}
-	rest := answers[first+len(queries):]
-	for _, c := range checks {
-		if err := s.conn.tx.confirm(ctx, c, rest[:len(c.probe.Queries)]); err != nil {
-			return nil, err
-		}
-		rest = rest[len(c.probe.Queries):]
+	if err := s.confirm(ctx, checks, answers[first+len(queries):]); err != nil {
+		return nil, err
 	}
 	return answers[first : first+len(queries)], nil
+}
+
+// confirm judges checks by answers that begin with those to their probes.
+func (s *session) confirm(ctx context.Context, checks []schemaCheck, answers [][][]any) error {
+	for _, c := range checks {
+		if err := s.conn.tx.confirm(ctx, c, answers[:len(c.probe.Queries)]); err != nil {
+			return err
+		}
+		answers = answers[len(c.probe.Queries):]
+	}
+	return nil
 }
 
 // send runs a batch in as few round trips as the connection allows.

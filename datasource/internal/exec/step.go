@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -133,6 +134,9 @@ func (s *step) touchesRows() bool {
 }
 
 func (s *step) runStrategy(ctx context.Context) (Result, error) {
+	if result, err := inOneTrip(ctx, s); !errors.Is(err, errStepwise) {
+		return result, err
+	}
 	switch s.Strategy {
 	case plan.Direct:
 		return direct(ctx, s)

@@ -15,7 +15,10 @@ import (
 )
 
 // scriptConn is a Pipeline by multi-statement texts. The driver offers no pipelining in the protocol.
-type scriptConn struct{ mysqlConn }
+type scriptConn struct {
+	mysqlConn
+	format argumentFormat
+}
 
 func (c scriptConn) End(ctx context.Context, statement string) error {
 	_, err := c.mysqlConn.ExecContext(ctx, statement, nil)
@@ -36,23 +39,29 @@ func (c scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.S
 		text, _ := inlined(q.SQL, q.Args)
 		texts = append(texts, text)
 	}
-	rows, err := c.mysqlConn.QueryContext(ctx, strings.Join(texts, "; "), nil)
+	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries))
+}
+
+// results runs a text that has n queries. After an error it returns the answers that were complete.
+func (c scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int) (answers [][][]any, err error) {
+	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = wrap.Also(err, rows.Close()) }()
-	answers = make([][][]any, len(queries))
-	for i := range answers {
+	for i := range n {
 		if i > 0 {
 			if err = rows.(driver.RowsNextResultSet).NextResultSet(); errors.Is(err, io.EOF) {
-				return nil, errTruncated
+				return answers, errTruncated
 			} else if err != nil {
-				return nil, err
+				return answers, err
 			}
 		}
-		if answers[i], err = wrap.ReadAll(resultSet{rows}); err != nil {
-			return nil, err
+		answer, err := wrap.ReadAll(resultSet{rows})
+		if err != nil {
+			return answers, err
 		}
+		answers = append(answers, answer)
 	}
 	return answers, nil
 }

@@ -29,13 +29,14 @@ func NewMySQL(cfg *mysql.Config) (driver.Connector, error) {
 		own.MaxAllowedPacket = max(own.MaxAllowedPacket, mysql.NewConfig().MaxAllowedPacket)
 	}
 	roomy, err := mysql.NewConnector(own)
-	return mysqlConnector{inner, roomy, pipelines, cfg.MultiStatements, cfg.InterpolateParams, cfg.ClientFoundRows}, err
+	return mysqlConnector{inner, roomy, pipelines, cfg.MultiStatements, cfg.ClientFoundRows, formatOf(cfg)}, err
 }
 
 type mysqlConnector struct {
 	driver.Connector
-	roomy                                       driver.Connector
-	pipelines, scripts, interpolates, foundRows bool
+	roomy                         driver.Connector
+	pipelines, scripts, foundRows bool
+	format                        argumentFormat
 }
 
 // ForOwnStatements lifts the DSN's limit on packets. A rollback fits its statements to the limit of the server.
@@ -53,9 +54,9 @@ func (c mysqlConnector) Connect(ctx context.Context) (driver.Conn, error) {
 		return inner, err
 	}
 	if c.scripts {
-		return scriptConn{inner.(mysqlConn)}, nil
+		return scriptConn{inner.(mysqlConn), c.format}, nil
 	}
-	return singleConn{scriptConn{inner.(mysqlConn)}, c.interpolates}, nil
+	return singleConn{scriptConn{inner.(mysqlConn), c.format}}, nil
 }
 
 // mysqlConn is what the connections of go-sql-driver/mysql can do.
@@ -77,11 +78,7 @@ type mysqlConn interface {
 // which a semicolon separates nothing is one statement. Of any other the server judges: it
 // prepares single statements only, and the syntax error is that of a connection without
 // multiStatements.
-type singleConn struct {
-	scriptConn
-	// interpolates: the driver writes arguments into the text.
-	interpolates bool
-}
+type singleConn struct{ scriptConn }
 
 // mysqlUnprepared: the server understood the whole text, and does not prepare such statements.
 const mysqlUnprepared = 1295
@@ -123,7 +120,7 @@ func (c singleConn) QueryContext(ctx context.Context, query string, args []drive
 // rejectScript has the server refuse a text of several statements. It sends nothing where the driver will answer that the caller has to
 // prepare the text. What was prepared is not executed: on MariaDB, Exec of a prepared SELECT never returns in go-sql-driver/mysql 1.10.
 func (c singleConn) rejectScript(ctx context.Context, query string, args []driver.NamedValue) error {
-	if IsSingle(query) || len(args) > 0 && !c.interpolates {
+	if IsSingle(query) || len(args) > 0 && !c.format.interpolates {
 		return nil
 	}
 	s, err := c.PrepareContext(ctx, query)

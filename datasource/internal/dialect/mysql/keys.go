@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -27,6 +28,13 @@ func (*Dialect) GeneratedKeys(ctx context.Context, s dialect.Session, reported i
 		step, err = dialect.Int(increment)
 	}
 	return reported, step, err
+}
+
+func (*Dialect) GeneratedKey(i int) string {
+	if i == 0 {
+		return "LAST_INSERT_ID()"
+	}
+	return "LAST_INSERT_ID() + " + strconv.Itoa(i) + " * @@auto_increment_increment"
 }
 
 func (*Dialect) Interleaves(ctx context.Context, s dialect.Session) (bool, error) {

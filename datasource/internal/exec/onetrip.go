@@ -1,0 +1,193 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+)
+
+// oneTrip is a statement that travels with both of its images and the deferred work. It is optimistic: if the answers
+// show anything unusual, the statement is rolled back, and its strategy deals with that step by step.
+type oneTrip struct {
+	*step
+	plan    plan.OneTrip
+	changer pipeline.Changer
+	change  pipeline.Change
+	// imageAt and probesAt are positions in change.Before.
+	imageAt, probesAt int
+	// confirmed means that the table is known to be as cached.
+	confirmed bool
+}
+
+// errStepwise means that the statement has had no effect, and is left to its strategy.
+var errStepwise = errors.New("the statement cannot travel with its images")
+
+// newOneTrip reports whether the connection and the statement allow it.
+func newOneTrip(s *step) (t oneTrip, ok bool) {
+	t = oneTrip{step: s, confirmed: len(s.session.checks) == 0}
+	if t.changer, ok = s.session.pipeline().(pipeline.Changer); !ok || s.request.Stepwise {
+		return t, false
+	}
+	t.plan, ok = s.OneTrip(s.request.SQL)
+	return t, ok
+}
+
+func inOneTrip(ctx context.Context, s *step) (Result, error) {
+	t, ok := newOneTrip(s)
+	if !ok {
+		return Result{}, errStepwise
+	}
+	t.assemble()
+	answers, err := t.changer.Change(ctx, t.change)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return Result{}, errStepwise
+	}
+	if len(answers.Before) == len(t.change.Before) {
+		s.session.writes++
+	}
+	if s.session.beginSent = true; err != nil {
+		return Result{}, t.failed(ctx, answers, err)
+	}
+	s.session.beginDue, s.changed = false, true
+	checks := s.session.checks
+	s.session.checks = nil
+	if err := s.session.confirm(ctx, checks, answers.Before[t.probesAt:]); err != nil {
+		return Result{}, cmp.Or(t.revert(ctx, err), err)
+	}
+	t.confirmed = true
+	old, now, err := t.images(ctx, answers)
+	if err != nil {
+		return Result{}, cmp.Or(t.revert(ctx, err), errStepwise)
+	}
+	summary := counts{answers.Affected, t.plan.ID}
+	if t.plan.GeneratesID {
+		summary.id = answers.GeneratedKey
+	}
+	return Result{Summary: summary}, s.journal.record(s.Targets[0].Table, old, now)
+}
+
+func (t *oneTrip) assemble() {
+	literals := t.TakesLiterals(t.request.SQL)
+	t.change = pipeline.Change{
+		Begin: t.session.beginDue, Prepared: t.request.Prepared, ZeroGenerates: t.plan.ZeroGenerates,
+		Statement: pipeline.Part{Statement: t.request.command(Discard).Statement, Literals: literals},
+	}
+	query := func(q dialect.Statement) []pipeline.Part {
+		integers := !slices.ContainsFunc(q.Args, func(arg any) bool { return !reflect.ValueOf(arg).CanInt() })
+		return []pipeline.Part{{Statement: q, Literals: literals || integers && !strings.Contains(q.SQL, `\`)}}
+	}
+	var locks, beforeImage, probes []pipeline.Part
+	if target := t.Targets[0]; t.Statement.Kind != sqlparse.Insert {
+		beforeImage = query(t.Locking(target, image.Columns(target.Table)))
+	}
+	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
+	imageFirst := beforeImage != nil && !t.journal.debits
+	for _, c := range t.session.checks {
+		if c.probe.Lock != "" && !(imageFirst && c.probe.ImageLocks) {
+			locks = append(locks, query(dialect.Statement{SQL: c.probe.Lock})...)
+		}
+		for _, text := range c.probe.Queries {
+			probes = append(probes, query(dialect.Statement{SQL: text})...)
+		}
+	}
+	if imageFirst {
+		t.change.Before, t.imageAt, t.probesAt = slices.Concat(locks, beforeImage, probes), len(locks), len(locks)+1
+	} else {
+		t.change.Before, t.probesAt, t.imageAt = slices.Concat(locks, probes, beforeImage), len(locks), len(locks)+len(probes)
+	}
+	if len(t.change.Before) == 0 {
+		t.change.Before = query(dialect.Statement{SQL: "SELECT 1"})
+	}
+	if t.plan.After.SQL != "" {
+		t.change.After = query(t.plan.After)
+	}
+}
+
+// failed deals with an error by how far the server has got.
+func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err error) error {
+	class := t.dialect.Classify(err)
+	usable, reached := class.Is(dialect.StatementOnly), len(answers.Before) == len(t.change.Before)
+	// A second BEGIN commits, so it stays due only if nothing has run, or the connection is gone.
+	t.session.beginDue = t.change.Begin && len(answers.Before) == 0 &&
+		(usable || isAny(err, driver.ErrBadConn, context.Canceled, context.DeadlineExceeded))
+	switch {
+	case !reached && usable && class.Is(dialect.NotCommitted): // refused rather than interrupted
+		return errStepwise
+	case !reached && t.Statement.Kind != sqlparse.Insert:
+		return fmt.Errorf("before image of table %s: %w", t.Targets[0].Table.Name, wrap.Unanswered(err))
+	case !reached, !usable, answers.Rejected: // it keeps its locks, as on the bare driver
+		return err
+	case answers.Ran && class.Is(dialect.NotCommitted):
+		return cmp.Or(t.revert(ctx, err), errStepwise)
+	}
+	// The statement may have run, and the query for its count have failed. If it cannot be reverted, t.changed says so.
+	_ = t.revert(ctx, err)
+	return err
+}
+
+// revert rolls the statement back because of cause. After an error the transaction cannot go on.
+func (t *oneTrip) revert(ctx context.Context, cause error) error {
+	t.changed = true
+	t.tx.unverify()
+	complete, err := t.changer.Revert(ctx, t.change)
+	if err != nil {
+		return cause
+	}
+	t.session.beginDue = t.change.Begin
+	if !complete && !t.confirmed { // cause is not wrapped, so that nothing runs the statement again
+		return fmt.Errorf("the statement was rolled back (%v), but its changes may remain, because a migration has given table %s "+
+			"an engine without transactions, or a trigger that writes to such a table: check the rows, and use InnoDB",
+			cause, t.Targets[0].Table.Name)
+	}
+	t.changed, t.session.checks = false, nil
+	t.verify(t.Targets[0])
+	return nil
+}
+
+// images decodes the changed rows, and proves that they are all.
+func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, now image.Image, err error) {
+	target, count := t.Targets[0], int(answers.Affected)
+	table, columns := target.Table, image.Columns(target.Table)
+	if len(answers.After) > 0 {
+		now, err = t.rows.Decode(table, columns, answers.After[0], 0)
+	}
+	if err == nil && t.Statement.Kind != sqlparse.Insert {
+		if old, err = t.rows.Decode(table, columns, answers.Before[t.imageAt], 0); err == nil {
+			err = checkBefore(ctx, t.step, target, old)
+		}
+	}
+	switch kind := t.Statement.Kind; {
+	case err != nil:
+	case kind == sqlparse.Insert:
+		if now, err = distinct(table, now); err == nil && (len(now.Rows) != len(t.Keys) || count != len(t.Keys)) {
+			err = keyUnknown(table, "%d rows were inserted, %d are found by their keys", count, len(now.Rows))
+		}
+	case count < 0, count > len(old.Rows), kind == sqlparse.Delete && count < len(old.Rows):
+		err = rowsMoved(table, "%d rows changed, %d are in the images", count, len(old.Rows))
+	case kind == sqlparse.Update:
+		if now, err = image.Matching(table, now, old); err == nil {
+			err = checkUpdateCount(ctx, t.step, before{Target: target, rows: old}, now, count)
+		}
+	}
+	return old, now, err
+}
+
+// counts is a Summary with the methods of the driver's own.
+type counts struct{ rows, id int64 }
+
+func (c counts) RowsAffected() (int64, error) { return c.rows, nil }
+func (c counts) LastInsertId() (int64, error) { return c.id, nil }
+func (c counts) AllRowsAffected() []int64     { return []int64{c.rows} }
+func (c counts) AllLastInsertIds() []int64    { return []int64{c.id} }

@@ -1,0 +1,80 @@
+package plan
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// TakesLiterals reports whether literals in the statement, whose text is given, would mean the same as its arguments.
+// A server may convert the two differently, so each argument must go straight to a column of its own type.
+func (p Plan) TakesLiterals(text string) bool {
+	t, st := p.Targets[0], p.Statement
+	same := make([]bool, len(p.Args))
+	if comparesIntegers(t) {
+		for _, i := range st.Where.Params {
+			_, same[i] = p.Args[i].(int64)
+		}
+	}
+	meets := func(column string, v sqlparse.Value) {
+		if v.Kind != sqlparse.ValueParam {
+			return
+		}
+		switch arg := p.Args[v.Param].(type) {
+		case nil:
+			same[v.Param] = true
+		case int64:
+			same[v.Param] = t.hasType(column, integerTypes)
+		case string:
+			same[v.Param] = t.hasType(column, textTypes) && isPlainText(arg)
+		}
+	}
+	columns := t.InsertColumns()
+	for _, row := range st.Rows {
+		for i, v := range row[:min(len(row), len(columns))] {
+			meets(columns[i], v)
+		}
+	}
+	for i, column := range st.Set {
+		meets(column, st.SetTo[i])
+	}
+	for _, d := range st.Deltas {
+		if t.hasType(d.Column, integerTypes) {
+			meets(d.Column, d.Amount)
+		}
+	}
+	for _, e := range st.Equalities {
+		for _, v := range e.Values {
+			meets(e.Column, v)
+		}
+	}
+	return isPlainText(text) && !slices.Contains(same, false)
+}
+
+// comparesIntegers reports whether the WHERE of an UPDATE has only bounds of integer columns besides its equalities.
+func comparesIntegers(t Target) bool {
+	st, bounds := t.Statement, 0
+	for _, c := range st.Conditions {
+		if names := slices.Concat(c.Lower, c.Upper); len(c.Other) == 0 && len(names) == 1 && t.hasType(names[0], integerTypes) {
+			bounds++
+		}
+	}
+	return bounds > 0 && bounds+len(st.Equalities) == len(st.Conditions) && !strings.Contains(st.Where.SQL, "/")
+}
+
+var (
+	integerTypes = []string{"tinyint", "smallint", "mediumint", "int", "bigint"}
+	textTypes    = []string{"char", "varchar", "tinytext", "text", "mediumtext", "longtext"}
+)
+
+func (t Target) hasType(column string, types []string) bool {
+	c, _ := t.Table.Column(column)
+	return slices.Contains(types, c.DatabaseType[:strings.IndexAny(c.DatabaseType+" ", "( ")])
+}
+
+// isPlainText reports whether a text reads the same in every character set, with or without backslash escapes.
+func isPlainText(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII || r == '\\' })
+}
