@@ -72,10 +72,6 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 	} else if err != nil {
 		return nil, err
 	}
-	cacheCounts, err := conn.Query(ctx, mysqlCacheCounters)
-	if unlessRefused(err) != nil {
-		return nil, err
-	}
 	for _, query := range listings {
 		s := &indicator{need: NeedTable, query: query, digest: digest, locked: true}
 		if inInnoDB {
@@ -91,16 +87,28 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 		return nil, err
 	}
 	w.indicators = append(w.indicators, indirect...)
+	if counters == mysqlCounters {
+		err = w.startCounters(ctx, conn, counts)
+	}
+	return w, err
+}
+
+// startCounters gives the indicators that use mysqlCounters their first answer, and the cheaper query where that will do.
+func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any) error {
+	cacheCounts, err := conn.Query(ctx, mysqlCacheCounters)
+	if unlessRefused(err) != nil {
+		return err
+	}
 	for _, s := range w.indicators {
-		if s.query != counters {
+		if s.query != mysqlCounters {
 			continue
 		}
-		if s.need == NeedTable && counters == mysqlCounters && mysqlCacheActivity(cacheCounts) != "" {
-			s.query, s.wider, s.digest = mysqlCacheCounters, counters, mysqlCacheActivity
+		if s.need == NeedTable && mysqlCacheActivity(cacheCounts) != "" {
+			s.query, s.wider, s.digest = mysqlCacheCounters, mysqlCounters, mysqlCacheActivity
 		}
 		s.accept(s.digest(counts))
 	}
-	return w, nil
+	return nil
 }
 
 // mysqlIndirectIndicators are the indicators of what no query about the table itself shows.

@@ -46,19 +46,19 @@ func (q catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 	}
 	if side {
 		err = c.source.Side.Try(ctx, func(s dialect.Session) error {
-			return s.(*sidepool.Session).Raw(func(conn any) (err error) {
+			return s.(*sidepool.Session).Commit(func(conn any) (err error) {
 				p := pipeline.Of(conn)
 				if p == nil || !accepts(p, batch) {
 					return errors.ErrUnsupported
 				}
-				answers, err = p.Queries(ctx, false, batch)
+				answers, err = p.Queries(ctx, false, append(batch, dialect.Statement{SQL: "COMMIT"}))
 				return err
 			})
 		})
 		if err != nil { // Query knows what to do without a side connection
 			return nil, errors.ErrUnsupported
 		}
-		return answers, nil
+		return answers[:len(queries)], nil
 	}
 	if len(c.session.checks) > 0 { // they go first, and their errors must not pass for those of the batch
 		return nil, errors.ErrUnsupported

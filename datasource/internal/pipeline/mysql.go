@@ -35,7 +35,11 @@ func (c scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.S
 	if begin {
 		texts = append(texts, "START TRANSACTION")
 	}
-	for _, q := range queries {
+	statements := queries
+	if last := len(queries) - 1; last > 0 && queries[last].SQL == "COMMIT" { // it has no result, and Close reports its error
+		queries = queries[:last]
+	}
+	for _, q := range statements {
 		text, _ := inlined(q.SQL, q.Args)
 		texts = append(texts, text)
 	}

@@ -16,6 +16,7 @@ type Pipeline interface {
 	// Accepts reports whether a statement can be passed to Queries.
 	Accepts(dialect.Statement) bool
 	// Queries returns the rows of each query. With begin, BEGIN goes first. Columns must be those of an image, or text.
+	// COMMIT may follow the queries.
 	Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error)
 	// CommitAfter sends a statement and COMMIT. With err, the server has not committed; commitErr is that of COMMIT.
 	// If err is errors.ErrUnsupported, nothing was sent.

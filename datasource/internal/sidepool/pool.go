@@ -116,6 +116,9 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 			return err
 		}
 		err := work(s)
+		if s.committed {
+			return err
+		}
 		if err == nil {
 			if err = p.ExecWhenFree(ctx, s, "COMMIT"); err == nil {
 				return nil

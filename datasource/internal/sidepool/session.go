@@ -18,6 +18,8 @@ type Session struct {
 	// stmt is the last long statement, and text its SQL.
 	stmt *sql.Stmt
 	text string
+	// committed means that Commit has ended the transaction.
+	committed bool
 }
 
 // SessionOn returns a session for short statements on a connection that the caller has taken from a Pool.
@@ -87,6 +89,13 @@ func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, e
 
 // Raw calls f with the driver's connection.
 func (s *Session) Raw(f func(conn any) error) error { return s.conn.Raw(f) }
+
+// Commit is Raw for an f that ends with COMMIT, which InTransaction then need not send.
+func (s *Session) Commit(f func(conn any) error) error {
+	err := s.Raw(f)
+	s.committed = err == nil
+	return err
+}
 
 // Discard closes the connection, which ends its transaction.
 func (s *Session) Discard() {
