@@ -52,6 +52,9 @@ func TestAGaleraNodeGetsOneStatementAtATime(t *testing.T) {
 	e.tc.rollback(x)
 	require.Equal(t, "1|100\n", e.dump("SELECT * FROM account"))
 	require.Zero(t, texts.Load())
+	_, err = e.db.ExecContext(ctx, "UPDATE account SET id = id + 1")
+	require.ErrorIs(t, err, at.ErrPrimaryKeyChanged)
+	require.NotContains(t, err.Error(), "XA", "Galera has none")
 
 	// What other nodes have committed may reach this one late.
 	pool := e.connector.Resource().PhaseTwo()
