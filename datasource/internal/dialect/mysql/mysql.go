@@ -77,7 +77,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
-	d.caps.XA = galera != "1" // it refuses XA START
+	d.caps.XA = galera != "1"
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1") // the spelling that proxies answer themselves
 	d.caps.OneTrip = d.caps.Pipelining && !otherProduct.MatchString(product+dialect.Text(rows[0][2]))
 	// MySQL 9.6.0 runs cascades above InnoDB, and can crash in one after such a read of the referring table.
