@@ -41,7 +41,7 @@ type mysqlConnector struct {
 
 // ForOwnStatements lifts the DSN's limit on packets. A rollback fits its statements to the limit of the server.
 func (c mysqlConnector) ForOwnStatements() driver.Connector {
-	c.Connector = c.roomy
+	c.Connector = pinnedConnector{c.roomy}
 	return c
 }
 
