@@ -47,9 +47,9 @@ func newStoreCopyCommand() *cobra.Command {
 		Short: "Copy all live transactions from one store to another",
 		Long: `copy copies one store into another, of any kind: the transactions with their
 branches, row locks, due times and numbers of attempts; the outcomes of finished
-ones, for as long as they are kept; the clusters of transaction groups; and the
-latest id. Then it compares both stores. Until it has done that, no server starts on
-the destination.
+ones, for as long as they are kept; the clusters of transaction groups; accounts,
+tokens and the audit record; and the latest id. Then it compares both stores. Until
+it has done that, no server starts on the destination.
 
 Stop all servers of both stores first. The destination must have no transactions.
 To resume an interrupted copy, run the same command again. The source is not changed;

@@ -32,7 +32,7 @@ transactions with their branches and row locks, the outcomes of finished ones, a
 what operators did. The server goes on meanwhile. Any node of a cluster can be asked.
 With --data the directory of a stopped server is backed up instead, and not changed.
 
-A running server is asked from its own machine only. A server that keeps its
+Without accounts, a server answers only on its own machine. One that keeps its
 transactions in a database or in Redis is backed up with the tools of that one.`,
 		Example: `  qiao store backup /backup/qiao-$(date +%F)
   qiao store backup --data /var/lib/qiao /backup/qiao-before-the-move`,
