@@ -105,7 +105,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 		})
 	})
 	for a := range answers {
-		time.Sleep(time.Until(a.due))
+		<-time.After(time.Until(a.due))
 		n.advance(a.trip)
 		_, _ = client.Write(a.data)
 	}
