@@ -1,0 +1,62 @@
+package appbench
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/netdelay"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+// typedSale is a sale with a text key, a foreign key, and text, decimal and time arguments.
+func typedSale() Workload {
+	const columns, text = "note VARCHAR(99), price DECIMAL(12,2), sold_at TIMESTAMP NULL", `it's \ é; why?`
+	return Workload{
+		Name: "typed", Callers: 1,
+		tables: []table{
+			{0, "stock", "sku VARCHAR(9) PRIMARY KEY, " + columns, 1, func(int64) string { return "'tea', '', 1, NULL" }},
+			{1, "buyers", "id BIGINT PRIMARY KEY", 1, func(int64) string { return "1" }},
+			{1, "orders", "id BIGINT PRIMARY KEY, buyer BIGINT, " + columns + ", FOREIGN KEY (buyer) REFERENCES buyers (id)", 0, nil},
+		},
+		generate: func(id int64, _ *rand.Rand) Order {
+			update := rowOf("stock", "sku = ?", "tea").update("note = ?, price = price + ?, sold_at = ?", "", text, "0.10", time.Now())
+			insert := rowOf("orders", "id = ?", id).insert("id, buyer, note, price, sold_at", int64(1), text, 19.99, time.Now())
+			return Order{Steps: []Step{{Statements: []Statement{update}}, {Database: 1, Statements: []Statement{insert}}}}
+		},
+	}
+}
+
+func TestRoundTripsOfAnOrder(t *testing.T) {
+	want := map[string]map[string]Trips{
+		"mysql": {"none": {Order: 8, Holding: 3}, "at": {Order: 8, Holding: 7}, "xa": {Order: 12, Holding: 10}},
+		"pgx":   {"none": {Order: 6, Holding: 2}, "at": {Order: 8, Holding: 7}, "xa": {Order: 14, Holding: 11}},
+	}
+	for _, database := range databases[1:] {
+		t.Run(database.name, func(t *testing.T) {
+			t.Parallel()
+			o := tenOrders(t, Server{database.driver, database.start(t)}, "hot-counter")
+			o.Workloads, o.Network = append(o.Workloads, typedSale()), netdelay.New(0)
+			defer o.Network.Close()
+			coordinator, err := o.Network.Proxy("tcp", servertest.Start(t))
+			require.NoError(t, err)
+			o.Modes, err = Select(Modes(&client.Config{Addresses: []string{coordinator}, ApplicationID: "bench"}), []string{"at", "none", "xa"})
+			require.NoError(t, err)
+			o.Modes[1].Only, o.Modes[2].Only = []string{"hot-counter"}, []string{"hot-counter"}
+			report, err := Run(t.Context(), o)
+			require.NoError(t, err)
+			require.Len(t, report.Results, 4)
+			t.Log("\n" + report.Markdown())
+			for _, r := range report.Results {
+				assert.Empty(t, r.Failures)
+				assert.LessOrEqual(t, r.Trips.First, 30, "%s, %s", r.Workload, r.Mode)
+				r.Trips.First = 0
+				assert.Equal(t, want[database.driver][r.Mode], r.Trips, "%s, %s", r.Workload, r.Mode)
+			}
+		})
+	}
+}
