@@ -102,7 +102,7 @@ func (l *locker) queueWhileBlocked(running context.Context, request rm.Reservati
 		return nil
 	}
 	ctx, p := l.tx.conn.pause(running, request.XID, request.LockKey, false)
-	request.Wait = max(time.Until(l.deadline), 0)
+	request.Wait, request.HoldsLocks = max(time.Until(l.deadline), 0), true // it may have locked some of its rows
 	return p.end(l.source.Optional.Reserver.ReserveLocks(ctx, request))
 }
 
