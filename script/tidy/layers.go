@@ -73,7 +73,7 @@ func Packages() []Package {
 		{"server/audit", false, "the audit record: what users did to transactions and accounts, as notes of the store",
 			[]string{"server/operator", "storage"}},
 		{"server/history", false, "records finished transactions asynchronously, keeps them within bounds, and searches them",
-			[]string{"server/operator", "storage", "storage/archive"}},
+			[]string{"server/operator", "server/txn", "storage/archive"}},
 		{"server/signon", false, "lets users log in with OpenID Connect: tells the name and the role that a provider's claims give", []string{"server/operator", "internal/bounded"}},
 		{"server/operator", false, "the values of the HTTP API for operators, and a client for it", []string{"internal/rowdiff"}},
 		{"server/repairsql", false, "writes the SQL that repairs dirty rollbacks", []string{"server/operator"}},

@@ -86,6 +86,8 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 	}) {
 		if p.err == nil && !p.value.Coverage.Off {
 			pages = append(pages, p.value)
+		} else if errors.Is(p.err, context.DeadlineExceeded) {
+			s.historyTimedOut.Store(time.Now().Unix())
 		}
 	}
 	if len(pages) == 0 {
@@ -97,6 +99,8 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 // suffices reports whether other nodes have nothing to add to this node's page.
 func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool {
 	switch {
+	case s.cfg.Cluster != nil && time.Since(time.Unix(s.historyTimedOut.Load(), 0)) > time.Minute:
+		return false // a hazard is only in the copy of the node that learned of it
 	case f.XID != "":
 		return len(own.Items) > 0
 	case s.cfg.Cluster == nil:
@@ -112,19 +116,18 @@ const lookupTimeout = 3 * time.Second
 
 // finished describes a transaction that is not open. unknown is the error of a store that has not even its outcome.
 func (s *Server) finished(ctx context.Context, q *request, state *storage.State, unknown error) (any, error) {
-	d := operator.Details{Revision: txn.Version(state), Parts: []operator.Branch{}, Waiting: []operator.Wait{}, Actions: []operator.Offer{}}
-	d.XID, d.Status, d.Phase = q.xid, state.Outcome.String(), operator.Ended
+	f := operator.Finished{XID: q.xid, Status: state.Outcome.String()}
 	lookup, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
 	// A fresh request, since one that a follower has forwarded would not be passed to other nodes.
 	page, err := s.searchHistory(lookup, &request{}, operator.HistoryFilter{XID: q.xid, Limit: 1})
 	if err == nil && len(page.Items) > 0 {
-		f := &page.Items[0]
-		d.Status, d.Application, d.Group, d.Name, d.Key, d.Cause = f.Status, f.Application, f.Group, f.Name, f.Key, f.Cause
-		d.Began, d.Ended, d.Services, d.Uncertain = f.Began, f.Ended, f.Services, f.Uncertain
+		f = page.Items[0]
 	} else if unknown != nil {
 		return nil, unknown
 	}
+	d := f.Details()
+	d.Revision = txn.Version(state)
 	d.Audit, err = s.records(ctx, q.xid)
 	return d, err
 }

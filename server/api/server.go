@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/build"
@@ -85,6 +86,8 @@ type Server struct {
 	mux        *http.ServeMux
 	colleagues *peerClient
 	tally      cachedCounts
+	// historyTimedOut is when a node last failed to answer a search in time, in Unix seconds.
+	historyTimedOut atomic.Int64
 }
 
 // New prepares a Server.

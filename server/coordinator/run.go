@@ -163,13 +163,17 @@ func (l *lane) outcome(err error) bool {
 	return true
 }
 
-// record passes the store's answer to a finishing Batch on to the Recorder.
+// record passes the store's answer to a Batch on to the Recorder.
 func (l *lane) record(err error) {
 	recorder, b := l.c.cfg.Recorder, l.run.folded.batch
-	if recorder == nil || b == nil || b.Finish == nil {
+	if recorder == nil || b == nil {
 		return
 	}
-	if err == nil {
+	if b.Finish == nil {
+		if o, ok := recorder.(storage.ProgressObserver); ok && err == nil {
+			o.Progressed(l.run.state, b)
+		}
+	} else if err == nil {
 		recorder.Finished(l.run.state, b)
 	} else if errors.Is(err, storage.ErrUnknown) {
 		recorder.InDoubt(b)

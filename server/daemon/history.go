@@ -47,13 +47,17 @@ func embeddedHistory(cfg *config.Config, logger *slog.Logger) *history.History {
 // openHistory sets the server's history. It returns what the coordinator has to report finished transactions to, or nil.
 func (s *coordinatorServer) openHistory(opened *Opened) coordinator.Recorder {
 	shared, ok := s.store.(storage.Shared)
-	if s.history = opened.history; !ok || opened.Archive == nil || !s.cfg.History.Enabled {
+	if s.history = opened.history; s.history != nil {
+		s.hazards.Observe(s.history.Hazard)
+	}
+	if !ok || opened.Archive == nil || !s.cfg.History.Enabled {
 		return nil
 	}
 	cfg := historyConfig(&s.cfg, opened.Archive(), s.logger)
 	cfg.Node, cfg.Nodes = s.address, shared.Nodes
 	s.history = history.New(cfg)
 	s.history.Open()
+	s.hazards.Observe(s.history.Hazard)
 	s.closeHistory = s.history.Close
 	return s.history
 }

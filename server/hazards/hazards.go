@@ -28,6 +28,8 @@ type Recorder struct {
 	log   *slog.Logger
 	now   func() time.Time
 	limit hazard.Limiter
+	// observer may be nil.
+	observer func(application string, h ext.Hazard)
 
 	mu     sync.Mutex
 	totals map[ext.HazardKind]uint64
@@ -39,6 +41,9 @@ func New(log *slog.Logger, now func() time.Time) *Recorder {
 	return &Recorder{log: log, now: now, totals: map[ext.HazardKind]uint64{}}
 }
 
+// Observe passes each example on to f, which must not block. Call it before the first Add.
+func (r *Recorder) Observe(f func(application string, h ext.Hazard)) { r.observer = f }
+
 // Add records count hazards, of which h is an example.
 func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	if h.Kind.Remedy() == "" { // clients must not be able to add labels to the metric
@@ -47,6 +52,9 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	h, application = hazard.Clip(h), clip.Ellipsis(application, maxName)
 	now := r.now().UTC()
 	r.limit.Log(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, "application", application)
+	if r.observer != nil {
+		r.observer(application, h)
+	}
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

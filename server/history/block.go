@@ -79,7 +79,10 @@ func (c *chunk) block() archive.Block {
 		}
 	}
 	eachRecord(c.raw, func(r *record) {
-		terms = append(terms, archive.TermOf(r.xid))
+		add(r.xid)
+		if r.isFragment() {
+			return
+		}
 		add(r.key())
 		add(r.name)
 		add(r.application)

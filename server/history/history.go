@@ -63,12 +63,15 @@ type History struct {
 
 	// mu is never held during I/O.
 	mu      sync.Mutex
-	queue   [classes][]*chunk
+	queue   [loose + 1][]*chunk
 	queued  int // bytes, including those that are being written
 	stats   Stats
-	gaps    []operator.Gap // not yet passed to the writer
-	seen    position       // of the last record and log entry
-	resumed position       // up to which an earlier process has recorded the log
+	gaps    []operator.Gap    // not yet passed to the writer
+	seen    position          // of the last record and log entry
+	resumed position          // up to which an earlier process has recorded the log
+	traces  map[string]*trace // by XID
+	// cleanCount counts the clean commits that ended in cleanSecond.
+	cleanSecond, cleanCount int64
 }
 
 // position is a place in the stream of finished transactions.
@@ -81,7 +84,7 @@ type position struct {
 // New prepares a History. Open starts it.
 func New(cfg Config) *History {
 	h := &History{
-		cfg: cfg, maxQueue: int(min(maxQueue, debug.SetMemoryLimit(-1)/queueShare)),
+		cfg: cfg, maxQueue: int(min(maxQueue, debug.SetMemoryLimit(-1)/queueShare)), traces: map[string]*trace{},
 		wake: make(chan struct{}, 1), stopped: make(chan struct{}), turn: make(chan struct{}, 1),
 	}
 	h.writer = writer{h: h, opened: time.Now().UnixMilli()}
@@ -131,12 +134,15 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 	if r.began == 0 { // only an outcome, copied from another store
 		return
 	}
+	h.recordActions(b.Notes)
 	class, limit := r.class(), h.maxQueue
 	if class == committed {
 		limit -= limit / 4 // the rest is for failures
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	t := h.takeTrace(before, b)
+	defer t.release()
 	if h.seen.Index < h.resumed.Index && r.ended <= h.resumed.Time {
 		return
 	}
@@ -147,9 +153,18 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 		return
 	}
 	c := h.chunkFor(class, r.ended)
+	if h.keeps(t, r.ended) {
+		t.observe(before, b)
+		h.appendTo(c, new(t.encode(r.xid)))
+	}
+	h.appendTo(c, &r)
+	c.added(1, r.ended, r.ended)
+}
+
+// appendTo encodes a record into a chunk of the queue. mu is held.
+func (h *History) appendTo(c *chunk, r *record) {
 	size := len(c.raw)
 	c.raw = r.appendTo(c.raw)
-	c.added(1, r.ended, r.ended)
 	h.queued += len(c.raw) - size
 }
 
@@ -243,6 +258,7 @@ func (h *History) flush(last bool) {
 	var bytes int64
 	err := h.withArchive(ctx, func() error {
 		defer func() { bytes = h.writer.used }()
+		h.spillTraces(last) // during the turn, so that no search misses what is on its way
 		return h.writer.flush(ctx, last)
 	})
 	h.mu.Lock()

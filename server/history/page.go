@@ -47,12 +47,34 @@ func parseCursor(text string) (cursor, error) {
 // arrange sorts a page and removes duplicates. It reports whether it had to cut the page to its limit.
 func arrange(page *operator.History, limit int) bool {
 	slices.SortFunc(page.Items, func(a, b operator.Finished) int { return cursorOf(&b).compare(cursorOf(&a)) })
+	for i := len(page.Items) - 1; i > 0; i-- {
+		if kept, other := &page.Items[i-1], &page.Items[i]; cursorOf(kept) == cursorOf(other) {
+			kept.Timeline = combine(kept.Timeline, other.Timeline)
+		}
+	}
 	page.Items = slices.CompactFunc(page.Items, func(a, b operator.Finished) bool { return cursorOf(&a) == cursorOf(&b) })
 	if len(page.Items) <= limit {
 		return false
 	}
 	endAt(page, cursorOf(&page.Items[limit-1]))
 	return true
+}
+
+// maxPageEvents keeps a page of long timelines within operator.MaxAnswer.
+const maxPageEvents = 7000
+
+// boundEvents ends a sorted page once it has maxPageEvents.
+func boundEvents(page *operator.History) {
+	events := 0
+	for i := range page.Items {
+		if events >= maxPageEvents {
+			endAt(page, cursorOf(&page.Items[i-1]))
+			return
+		}
+		if t := page.Items[i].Timeline; t != nil {
+			events += len(t.Events) + len(t.Hazards)
+		}
+	}
 }
 
 // endAt leaves everything before c to the next page, unless the page ends sooner.
@@ -76,5 +98,6 @@ func Merge(pages []operator.History, limit int) operator.History {
 		}
 	}
 	arrange(&all, limit)
+	boundEvents(&all)
 	return all
 }

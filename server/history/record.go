@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
-	"slices"
 	"strings"
 	"time"
 
@@ -35,13 +34,7 @@ func clip(text string) string {
 
 // recordOf describes the transaction that b finishes.
 func recordOf(before *storage.State, b *storage.Batch) record {
-	s := *before
-	if b.Global != nil {
-		s.Global = *b.Global
-	}
-	if len(b.Add) > 0 {
-		s.Branches = slices.Concat(s.Branches, b.Add)
-	}
+	s := withRemoved(before, b)
 	g := &s.Global
 	if before.Global.Status == protocol.StatusBegin { // it ends with its decision
 		g.Labels = g.Labels.WithResources(s.Branches)
@@ -60,6 +53,9 @@ const (
 	classes
 )
 
+// loose is the class of the blocks with fragments that are apart from their records. They are deleted like failures.
+const loose = classes
+
 func (r *record) class() int {
 	if r.outcome == protocol.StatusCommitted {
 		return committed
@@ -72,38 +68,56 @@ func (r *record) appendTo(dst []byte) []byte {
 	for _, n := range [...]int64{r.ended - r.began, r.ended, r.timeout, int64(r.outcome)} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	for _, text := range [...]string{r.application, r.group, r.name, r.participants, r.xid, string(r.labels)} {
+	return appendTexts(dst, r.application, r.group, r.name, r.participants, r.xid, string(r.labels))
+}
+
+func appendTexts(dst []byte, texts ...string) []byte {
+	for _, text := range texts {
 		dst = append(binary.AppendVarint(dst, int64(len(text))), text...)
 	}
 	return dst
 }
 
-// eachRecord decodes records, and reports whether all of raw was valid. Their texts share one copy of raw.
+// reader decodes numbers and texts. The texts share one copy of raw.
+type reader struct {
+	raw   []byte
+	texts string
+	at    int
+	valid bool
+}
+
+func newReader(raw []byte) *reader { return &reader{raw: raw, texts: string(raw), valid: true} }
+
+func (in *reader) more() bool { return in.valid && in.at < len(in.raw) }
+
+func (in *reader) number() int64 {
+	n, size := binary.Varint(in.raw[in.at:])
+	in.at, in.valid = in.at+max(size, 0), in.valid && size > 0
+	return n
+}
+
+func (in *reader) text() string {
+	n := in.number()
+	if in.valid = in.valid && n >= 0 && n <= int64(len(in.raw)-in.at); !in.valid {
+		return ""
+	}
+	in.at += int(n)
+	return in.texts[in.at-int(n) : in.at]
+}
+
+// eachRecord decodes records, and reports whether all of raw was valid.
 func eachRecord(raw []byte, f func(*record)) (valid bool) {
-	texts, at, valid := string(raw), 0, true
-	number := func() int64 {
-		n, size := binary.Varint(raw[at:])
-		at, valid = at+max(size, 0), valid && size > 0
-		return n
-	}
-	text := func() string {
-		n := number()
-		if valid = valid && n >= 0 && n <= int64(len(raw)-at); !valid {
-			return ""
-		}
-		at += int(n)
-		return texts[at-int(n) : at]
-	}
+	in := newReader(raw)
 	var r record
-	for valid && at < len(raw) {
-		duration := number()
-		r.ended, r.timeout, r.outcome = number(), number(), protocol.GlobalStatus(number())
-		r.application, r.group, r.name, r.participants, r.xid = text(), text(), text(), text(), text()
-		if r.began, r.labels = r.ended-duration, storage.Labels(text()); valid {
+	for in.more() {
+		duration := in.number()
+		r.ended, r.timeout, r.outcome = in.number(), in.number(), protocol.GlobalStatus(in.number())
+		r.application, r.group, r.name, r.participants, r.xid = in.text(), in.text(), in.text(), in.text(), in.text()
+		if r.began, r.labels = r.ended-duration, storage.Labels(in.text()); in.valid {
 			f(&r)
 		}
 	}
-	return valid
+	return in.valid
 }
 
 func (r *record) key() string { return r.labels.Get(storage.LabelKey) }

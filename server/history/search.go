@@ -28,6 +28,8 @@ type search struct {
 	floor  cursor
 	oldest [classes]int64
 	page   operator.History
+	// attached has the fragments that precede the matching records, by XID.
+	attached map[string]string
 }
 
 // Search returns a page of the finished transactions that f selects. f.Limit must be positive.
@@ -44,11 +46,14 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 	if err == nil {
 		err = s.run(ctx, h)
 	}
+	if err == nil {
+		s.addTimelines(ctx, h)
+	}
 	return s.page, err
 }
 
 func newSearch(f operator.HistoryFilter, oldest [classes]int64) (s *search, err error) {
-	s = &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}}
+	s = &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
 	s.Key, s.Name, s.Cause = protocol.Truncate(f.Key, protocol.MaxBusinessKey), clip(f.Name), strings.ToLower(f.Cause)
 	if s.from, err = parseCursor(f.Cursor); !f.Until.IsZero() && f.Until.UnixMilli() <= s.from.ended {
 		s.from = cursor{ended: f.Until.UnixMilli()}
@@ -69,8 +74,8 @@ func (s *search) run(ctx context.Context, h *History) error {
 		r.Term = archive.TermOf(text)
 	}
 	for began := time.Now(); ; {
-		var list []archive.Block
-		if err := h.withArchive(ctx, func() (err error) { list, err = h.cfg.Archive.List(ctx, r); return err }); err != nil {
+		list, err := h.list(ctx, r)
+		if err != nil {
 			return err
 		}
 		for i := range list {
@@ -81,7 +86,7 @@ func (s *search) run(ctx context.Context, h *History) error {
 			case i > 0 && last+1 < s.from.ended && s.XID == "" && time.Since(began) > pageTime:
 				endAt(&s.page, cursor{ended: last + 1})
 				return nil
-			case b.Class == committed && last < s.oldest[committed], !b.Filter.MayHave(r.Term):
+			case b.Class == loose, b.Class == committed && last < s.oldest[committed], !b.Filter.MayHave(r.Term):
 			default:
 				if err := s.read(ctx, h, b); err != nil {
 					return err
@@ -95,16 +100,31 @@ func (s *search) run(ctx context.Context, h *History) error {
 	}
 }
 
+func (h *History) list(ctx context.Context, r archive.Range) (list []archive.Block, err error) {
+	err = h.withArchive(ctx, func() (err error) { list, err = h.cfg.Archive.List(ctx, r); return err })
+	return list, err
+}
+
+func (h *History) read(ctx context.Context, b *archive.Block) (data []byte, err error) {
+	err = h.withArchive(ctx, func() (err error) { data, err = h.cfg.Archive.Read(ctx, b.ID); return err })
+	return data, err
+}
+
 // read adds the matches in a block to the page.
 func (s *search) read(ctx context.Context, h *History, b *archive.Block) error {
-	var data []byte
-	err := h.withArchive(ctx, func() (err error) { data, err = h.cfg.Archive.Read(ctx, b.ID); return err })
+	data, err := h.read(ctx, b)
 	if err != nil || data == nil {
 		return err
 	}
+	var previous record
 	if !unpack(data, func(r *record) {
-		if s.matches(r) {
-			s.page.Items = append(s.page.Items, r.export())
+		if r.isFragment() {
+			previous = *r
+		} else if s.matches(r) {
+			f := r.export()
+			if s.page.Items = append(s.page.Items, f); previous.xid == r.xid {
+				s.attached[f.XID] += strings.Clone(previous.name)
+			}
 		}
 	}) {
 		s.page.Coverage.Gaps = addGap(s.page.Coverage.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))

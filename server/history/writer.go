@@ -24,7 +24,7 @@ type writer struct {
 	// own is this node's checkpoint, nil until it has been loaded; saved is its encoding in the archive.
 	own   *checkpoint
 	saved []byte
-	tails [classes]tail
+	tails [loose + 1]tail
 	// merged are the small blocks that a large one has replaced, the oldest first.
 	merged []replaced
 	// used is the size of the archive; usedAtPrune what it was after the last pruning, at prunedAt.
@@ -77,7 +77,7 @@ func (w *writer) drain(ctx context.Context) (err error) {
 	for _, g := range h.gaps {
 		w.own.Gaps = addGap(w.own.Gaps, g)
 	}
-	h.queue, h.gaps = [classes][]*chunk{}, nil
+	h.queue, h.gaps = [loose + 1][]*chunk{}, nil
 	if now := time.Now().UnixMilli(); h.cfg.Nodes != nil && now-reached.Time >= heartbeat {
 		reached.Time = now
 	}
@@ -92,13 +92,15 @@ func (w *writer) drain(ctx context.Context) (err error) {
 			h.queue[class] = slices.Concat(queue[class], h.queue[class])
 		}
 	}()
-	for _, class := range []int{failed, committed} {
+	for _, class := range []int{loose, failed, committed} {
 		for ; len(queue[class]) > 0; queue[class] = queue[class][1:] {
 			c := queue[class][0]
 			if err := w.write(ctx, c); err != nil {
 				return err
 			}
-			bytes, count = bytes+len(c.raw), count+c.count
+			if bytes += len(c.raw); class != loose {
+				count += c.count
+			}
 		}
 	}
 	w.own.Reached = reached

@@ -24,6 +24,20 @@ type Finished struct {
 	Ended time.Time `json:"ended"`
 	// Services are the application that began it and those that registered branches.
 	Services []string `json:"services"`
+	// Timeline is absent if none was kept: by an earlier release, or for a clean commit on a busy server.
+	Timeline *Timeline `json:"timeline,omitempty"`
+}
+
+// Details returns the transaction in the form of a query for its XID, without its audit records.
+func (f *Finished) Details() Details {
+	return Details{
+		Transaction: Transaction{
+			XID: f.XID, Status: f.Status, Phase: Ended, Application: f.Application, Group: f.Group, Name: f.Name,
+			Key: f.Key, Cause: f.Cause, Began: f.Began,
+		},
+		Ended: f.Ended, Services: f.Services, Uncertain: f.Uncertain, Timeline: f.Timeline,
+		Parts: []Branch{}, Waiting: []Wait{}, Actions: []Offer{},
+	}
 }
 
 // History is a page of finished transactions, the latest first.

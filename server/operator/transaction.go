@@ -65,10 +65,11 @@ type Details struct {
 	Waiting []Wait `json:"waiting"`
 	// Actions are what an operator may do now.
 	Actions []Offer `json:"actions"`
-	// Ended, Services and Uncertain are those of Finished, for a transaction that the history has.
+	// Ended, Services, Uncertain and Timeline are those of Finished, for a transaction that the history has.
 	Ended     time.Time `json:"ended,omitzero"`
 	Services  []string  `json:"services,omitempty"`
 	Uncertain bool      `json:"uncertain,omitempty"`
+	Timeline  *Timeline `json:"timeline,omitempty"`
 	// Advice says what to observe before any work by hand. A second line has the cause.
 	Advice string `json:"advice,omitempty"`
 	// InFlight: the retries are stopped, but a call may still be running.

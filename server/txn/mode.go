@@ -74,6 +74,9 @@ func nothingToDo(b *storage.Branch) bool {
 		b.Type == protocol.TypeXA && (b.Status == protocol.BranchPhaseOneRDONLY || b.Status == protocol.BranchPhaseOnePrepareFailed)
 }
 
+// NeedsPhaseTwo reports whether a branch may have work to commit or to roll back.
+func NeedsPhaseTwo(b *storage.Branch) bool { return !nothingToDo(b) }
+
 // mayHaveCommitted reports whether a branch may have committed locally although its client says that it failed. Clients
 // of Java and seata-go say so of every COMMIT without a good answer, such as one whose connection broke. The branch's
 // undo record tells what is true, so the phase-two request is sent. Our own clients look before they say so.

@@ -122,6 +122,7 @@ var notBegun storage.State
 func (c *content) apply(b *storage.Batch, hook finishHook) error {
 	if isNotes(b) {
 		c.keepNotes(b.Notes)
+		reportProgress(hook, &notBegun, b)
 		return nil
 	}
 	t, id := c.find(b.XID)
@@ -178,8 +179,15 @@ func (c *content) apply(b *storage.Batch, hook finishHook) error {
 		}
 	} else {
 		c.due.move(t, next.Global.DueAt)
+		reportProgress(hook, state, b)
 	}
 	return nil
+}
+
+func reportProgress(hook finishHook, before *storage.State, b *storage.Batch) {
+	if o, ok := hook.(storage.ProgressObserver); ok {
+		o.Progressed(before, b)
+	}
 }
 
 // checkBegin refuses a batch for a transaction that does not live, unless it

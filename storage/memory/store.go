@@ -33,6 +33,7 @@ type finishHook interface {
 }
 
 // Observe reports each batch that ends a transaction to hook, while the store is locked. Call it before the first batch.
+// A hook that is a storage.ProgressObserver gets the other batches too.
 func (s *Store) Observe(hook finishHook) { s.finished = hook }
 
 // Apply implements storage.Store.

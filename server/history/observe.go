@@ -1,0 +1,146 @@
+package history
+
+import (
+	"cmp"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+const (
+	// maxTraces bounds the transactions whose events wait in memory.
+	maxTraces = 50_000
+	// cleanPerSecond bounds the clean commits that get a timeline, which costs several times as much as their record.
+	cleanPerSecond = 100
+)
+
+var spareTraces = sync.Pool{New: func() any { return new(trace) }}
+
+// newTrace starts a trace. That of a decided transaction continues one that has taken long, or was interrupted.
+func newTrace(before *storage.State, b *storage.Batch) *trace {
+	t := spareTraces.Get().(*trace)
+	t.since, t.notable = b.At, before.Global.Status != protocol.StatusBegin
+	return t
+}
+
+func (t *trace) release() {
+	clear(t.marks)
+	t.marks = t.marks[:0]
+	spareTraces.Put(t)
+}
+
+// Progressed implements storage.ProgressObserver.
+func (h *History) Progressed(before *storage.State, b *storage.Batch) {
+	h.recordActions(b.Notes)
+	if !eventful(before, b) {
+		return
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	t := h.traces[b.XID]
+	if t == nil {
+		if len(h.traces) >= maxTraces {
+			return
+		}
+		t = newTrace(before, b)
+		h.traces[b.XID] = t
+	}
+	t.notable = t.notable || isNotable(before, b)
+	t.observe(before, b)
+}
+
+// takeTrace removes the trace of the transaction that b ends. mu is held.
+func (h *History) takeTrace(before *storage.State, b *storage.Batch) *trace {
+	t := h.traces[b.XID]
+	if t == nil {
+		t = newTrace(before, b)
+	}
+	delete(h.traces, b.XID)
+	t.notable = t.notable || isNotable(before, b)
+	return t
+}
+
+// keeps decides whether a timeline is written. Records come first when the queue or the archive fills. mu is held.
+func (h *History) keeps(t *trace, ended int64) bool {
+	if h.queued >= h.maxQueue/2 {
+		return false
+	}
+	if t.notable {
+		return true
+	}
+	if second := ended / 1000; second != h.cleanSecond && second != h.cleanSecond-1 { // ends are slightly out of order
+		h.cleanSecond, h.cleanCount = second, 0
+	}
+	h.cleanCount++
+	return h.cleanCount <= cleanPerSecond && h.stats.Bytes < h.cfg.MaxBytes/4
+}
+
+// spillTraces queues the traces that are older than a flush, or all. This process may not see their transactions end.
+func (h *History) spillTraces(all bool) {
+	now := time.Now().UnixMilli()
+	old := map[string]*trace{}
+	h.mu.Lock()
+	for xid, t := range h.traces {
+		if age := now - t.since; all || max(age, -age) >= flushEvery.Milliseconds() {
+			old[xid] = t
+			delete(h.traces, xid)
+		}
+	}
+	h.mu.Unlock()
+	for xid, t := range old {
+		if len(t.marks) > 0 {
+			h.queueFragment(t.encode(xid), t.since, h.maxQueue/2)
+		}
+		t.release()
+	}
+}
+
+// queueFragment queues a fragment apart from its record, unless limit bytes are queued.
+func (h *History) queueFragment(f record, at int64, limit int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.queued < limit {
+		c := h.chunkFor(loose, at)
+		h.appendTo(c, &f)
+		c.added(1, at, at)
+	}
+}
+
+// recordActions adds what operators did, which only the audit records tell.
+func (h *History) recordActions(notes []storage.Note) {
+	for _, n := range notes {
+		var r operator.Record
+		if n.Kind != storage.NoteAudit || json.Unmarshal([]byte(n.Value), &r) != nil || r.XID == "" {
+			continue
+		}
+		e := entry{
+			kind: operator.EventOperator, at: r.At.UnixMilli(), branch: r.Branch, subject: string(r.Kind),
+			detail: protocol.Truncate(string(r.Kind)+" ("+cmp.Or(r.Who, r.From)+"): "+r.Reason, maxDetail),
+		}
+		h.queueFragment(fragment(r.XID, []entry{e}), e.at, h.maxQueue)
+	}
+}
+
+// Hazard adds a hazard to the timeline of its transaction, which may have ended. It does not block.
+func (h *History) Hazard(application string, found ext.Hazard) {
+	if found.XID == "" {
+		return
+	}
+	e := entry{
+		kind: kindHazard, at: time.Now().UnixMilli(), service: protocol.Truncate(application, maxName),
+		subject: string(found.Kind), detail: protocol.Truncate(found.Cause, maxDetail),
+	}
+	h.queueFragment(fragment(found.XID, []entry{e}), e.at, h.maxQueue/2)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if t := h.traces[found.XID]; t != nil {
+		t.notable = true
+	} else if len(h.traces) < maxTraces { // its decision may be about to come
+		h.traces[found.XID] = &trace{since: e.at, notable: true}
+	}
+}

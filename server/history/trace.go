@@ -1,0 +1,250 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// maxRounds is after how many failed rounds of phase two a repeated failure is left out. Retries have no end.
+const maxRounds = 16
+
+// manyBranches is above how many a mark copies its branch. A pointer keeps all branches of its revision in memory.
+const manyBranches = 16
+
+// trace has the unwritten events of one transaction, which it derives from the Batches.
+type trace struct {
+	// since is the time of its first Batch.
+	since int64
+	// notable: the transaction is no clean commit, so its timeline must be kept.
+	notable bool
+	marks   []mark
+}
+
+// mark is an event before it is encoded. Most are thrown away, so it only points into the immutable state.
+type mark struct {
+	kind                 operator.EventKind
+	at, revision, rounds int64
+	branch               *storage.Branch
+	detail               string
+}
+
+// eventful reports whether a Batch may have events. Registrations have none, as a branch keeps its own time.
+func eventful(before *storage.State, b *storage.Batch) bool {
+	return before.Exists() && (before.Global.Status != protocol.StatusBegin ||
+		b.Global != nil && b.Global.Status != protocol.StatusBegin || len(b.Change) > 0 && txn.IsSaga(before))
+}
+
+// isNotable reports whether a Batch that is eventful or final departs from a clean commit.
+func isNotable(before *storage.State, b *storage.Batch) bool {
+	switch g := b.Global; {
+	case len(b.Change) > 0, b.Finish != nil && b.Finish.Outcome != protocol.StatusCommitted:
+		return true
+	case g != nil && (g.Attempts != 0 || g.Evidence != ""):
+		return true
+	case before.Global.Status != protocol.StatusBegin:
+		return false
+	}
+	return txn.IsSaga(before) || slices.ContainsFunc(before.Branches, func(branch storage.Branch) bool {
+		return branch.Status == protocol.BranchPhaseOneFailed || branch.Status == protocol.BranchPhaseOnePrepareFailed
+	})
+}
+
+// observe adds the events of a Batch.
+func (t *trace) observe(before *storage.State, b *storage.Batch) {
+	after, known := withRemoved(before, b), len(t.marks)
+	now := mark{at: b.At, revision: int64(b.Revision), rounds: int64(txn.Attempts(&after))}
+	if now.rounds >= maxRounds && txn.Attempts(before) < maxRounds {
+		t.add(now, kindMaxRounds, nil)
+	}
+	if txn.IsSaga(&after) {
+		t.observeSaga(before, &after, b, now)
+	} else {
+		t.observeBranches(before, &after, b, now)
+	}
+	if len(after.Branches) > manyBranches {
+		for i := known; i < len(t.marks); i++ {
+			if m := &t.marks[i]; m.branch != nil {
+				m.branch = new(*m.branch)
+			}
+		}
+	}
+}
+
+// withRemoved returns the state after b, but still with the branches that b removes.
+func withRemoved(before *storage.State, b *storage.Batch) storage.State {
+	s := *before
+	if b.Global != nil {
+		s.Global = *b.Global
+	}
+	if len(b.Add)+len(b.Change) > 0 {
+		s.Branches = slices.Concat(s.Branches, b.Add)
+	}
+	for _, c := range b.Change {
+		if branch := s.Branch(c.ID); branch != nil {
+			branch.Status = c.Status
+		}
+	}
+	return s
+}
+
+func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
+	m.kind, m.branch = kind, branch
+	t.marks = append(t.marks, m)
+}
+
+func (t *trace) addRegistrations(s *storage.State) {
+	for i := range s.Branches {
+		b, kind := &s.Branches[i], operator.EventRegistered
+		if b.Type == protocol.TypeSaga {
+			kind = operator.EventStarted
+		}
+		t.add(mark{at: b.RegisteredAt}, kind, b)
+	}
+}
+
+func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, now mark) {
+	commits := txn.Commits(after)
+	if b.Finish != nil {
+		commits = b.Finish.Outcome == protocol.StatusCommitted
+	}
+	decision, success, failure := operator.EventCommitDecided, operator.EventCommitted, operator.EventCommitFailed
+	if !commits {
+		decision, success, failure = operator.EventRollbackDecided, operator.EventRolledBack, operator.EventRollbackFailed
+	}
+	if before.Global.Status == protocol.StatusBegin {
+		t.addRegistrations(after)
+		t.add(now, decision, nil)
+	}
+	t.addFailures(before, after, now, failure)
+	for i := range after.Branches {
+		switch branch := &after.Branches[i]; {
+		case b.Finish == nil && !slices.Contains(b.Remove, branch.ID):
+		case txn.NeedsPhaseTwo(branch):
+			t.add(now, success, branch)
+		case branch.Status == protocol.BranchPhaseOneRDONLY:
+			t.add(now, operator.EventReadOnly, branch)
+		default:
+			t.add(now, operator.EventPhaseOneFailed, branch)
+		}
+	}
+	if b.Finish != nil {
+		t.add(now, kindEnd, nil)
+	}
+}
+
+// stepEvents are what the statuses mean that a saga's engine reports.
+var stepEvents = map[protocol.BranchStatus]operator.EventKind{
+	protocol.BranchPhaseTwoCommitted:                 operator.EventSucceeded,
+	protocol.BranchPhaseOneFailed:                    operator.EventFailed,
+	protocol.BranchPhaseTwoCommitFailedRetryable:     operator.EventFailed,
+	protocol.BranchPhaseTwoCommitFailedUnretryable:   operator.EventFailed,
+	protocol.BranchPhaseTwoRollbacked:                operator.EventCompensated,
+	protocol.BranchPhaseTwoRollbackFailedRetryable:   operator.EventCompensationFailed,
+	protocol.BranchPhaseTwoRollbackFailedUnretryable: operator.EventCompensationFailed,
+}
+
+func (t *trace) observeSaga(before, after *storage.State, b *storage.Batch, now mark) {
+	for _, c := range b.Change {
+		step, kind := before.Branch(c.ID), stepEvents[c.Status]
+		if step != nil && kind != "" && (step.Status != c.Status || isFailure(kind) && now.rounds < maxRounds) {
+			t.add(now, kind, step)
+		}
+	}
+	t.addFailures(before, after, now, operator.EventRetryFailed)
+	if b.Finish != nil { // a saga keeps all its branches to the end
+		t.addRegistrations(after)
+		t.add(now, kindSagaEnd, nil)
+	}
+}
+
+// addFailures adds the failed phase-two requests that a Batch has stored.
+func (t *trace) addFailures(before, after *storage.State, now mark, kind operator.EventKind) {
+	// The evidence has whole seconds, so a quick repetition leaves it as it was.
+	repeated := txn.Attempts(after) > txn.Attempts(before) || txn.Parked(after) && !txn.Parked(before) && !txn.IsStopped(after)
+	if after.Global.Evidence == before.Global.Evidence && (!repeated || txn.IsSaga(after)) {
+		return
+	}
+	earlier, problems := txn.Problems(before), txn.Problems(after)
+	for i, p := range problems {
+		sameBranch := func(other txn.Problem) bool { return other.Branch == p.Branch }
+		isNew := p.At/1000 == now.at/1000 && !slices.ContainsFunc(problems[:i], sameBranch)
+		if isNew && (now.rounds <= maxRounds || p.Final() || !slices.ContainsFunc(earlier, sameBranch)) {
+			now.detail = hideCredentials(p.Why(), after)
+			t.add(now, kind, after.Branch(p.Branch))
+		}
+	}
+}
+
+func hideCredentials(text string, s *storage.State) string {
+	seen := map[string]bool{}
+	for i := range s.Branches {
+		if id := s.Branches[i].ResourceID; !seen[id] {
+			seen[id] = true
+			if strings.Contains(text, id) {
+				text = strings.ReplaceAll(text, id, protocol.HideCredentials(id))
+			}
+		}
+	}
+	return text
+}
+
+// encode returns the events as a fragment. They have no argument, header or row key of a branch.
+func (t *trace) encode(xid string) record {
+	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
+	marks, omitted := shorten(t.marks)
+	entries, compensations := make([]entry, len(marks)), map[string]string{}
+	for i, m := range marks {
+		e := &entries[i]
+		*e = entry{kind: m.kind, at: m.at, revision: m.revision, count: m.rounds, detail: protocol.Truncate(m.detail, maxDetail)}
+		b := m.branch
+		if b == nil {
+			continue
+		}
+		e.branch, e.mode, e.status = b.ID, b.Type, b.Status
+		e.service, e.subject, e.tables = protocol.Truncate(b.Service(), maxName), b.ResourceID, tablesOf(b)
+		if b.Type != protocol.TypeSaga { // "order@1#pay" is no address
+			e.subject = protocol.HideCredentials(e.subject)
+		}
+		e.subject = protocol.Truncate(e.subject, maxName)
+		if m.kind == operator.EventStarted {
+			addCompensations(compensations, b)
+			e.compensation = protocol.Truncate(compensations[b.ResourceID], maxName)
+		}
+	}
+	if omitted > 0 {
+		entries = append(entries, entry{kind: kindOmitted, at: t.since, count: int64(omitted)})
+	}
+	return fragment(xid, entries)
+}
+
+// addCompensations maps the resources of a machine's steps to their compensations. Its first step has the outline.
+func addCompensations(to map[string]string, step *storage.Branch) {
+	if step.ApplicationData == "" {
+		return
+	}
+	if outline, ok := protocol.ParseSagaOutline(step.ApplicationData); ok {
+		machine, _, _ := strings.Cut(step.ResourceID, "#")
+		for i, undo := range outline.Undo {
+			if undo >= 0 {
+				to[machine+"#"+outline.States[i]] = outline.States[undo]
+			}
+		}
+	}
+}
+
+func tablesOf(b *storage.Branch) string {
+	var tables []string
+	_ = storage.EachRow(b.LockKey, func(table, _ string) error { // the registration has checked the key
+		if len(tables) < maxName && !slices.Contains(tables, table) {
+			tables = append(tables, table)
+		}
+		return nil
+	})
+	return protocol.Truncate(strings.Join(tables, ";"), maxName)
+}
