@@ -32,5 +32,9 @@ func (q *historyQuery) ask(ctx context.Context, c *operator.Client) (any, error)
 			return nil, fmt.Errorf("the time %q: %w", text, err)
 		}
 	}
-	return c.History(ctx, f)
+	page, err := c.History(ctx, f)
+	for i := range page.Items { // they would fill a model's context, and the tool for one transaction has them
+		page.Items[i].Timeline = nil
+	}
+	return page, err
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -22,7 +21,7 @@ import (
 // print writes an answer as JSON, or as text for people.
 func (a *apiFlags) print(out io.Writer, answer any, text func(io.Writer)) error {
 	if a.asJSON {
-		return json.NewEncoder(out).Encode(answer)
+		return display.JSON(out, answer)
 	}
 	buffered := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	text(buffered)

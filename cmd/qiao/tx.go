@@ -95,7 +95,7 @@ rollback, the services and the times. Name it by its XID or by its business key.
   qiao tx show order-4711`,
 		Args: exactlyArguments("XID"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
-		details, err := findTransaction(ctx, a.Client, args[0])
+		details, err := findToShow(ctx, a.Client, args[0])
 		if err != nil {
 			return err
 		}

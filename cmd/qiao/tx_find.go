@@ -8,8 +8,10 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/operator"
 )
@@ -57,6 +59,33 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 	}
 	return operator.Details{}, fmt.Errorf("several transactions have the business key %q; name one by its XID: %s",
 		text, strings.Join(candidates, ", "))
+}
+
+// electionTime is how long findToShow waits for a new leader, whose answer is complete.
+const electionTime = 5 * time.Second
+
+// findToShow is findTransaction, but asks the history alone if open transactions cannot be read, as without a leader.
+func findToShow(ctx context.Context, c *operator.Client, text string) (operator.Details, error) {
+	began := time.Now()
+	details, err := findTransaction(ctx, c, text)
+	if !isUnavailable(err) || text == "" {
+		return details, err
+	}
+	page, _ := searchHistory(ctx, c, operator.HistoryFilter{XID: text, Limit: 1}, os.Stderr)
+	if len(page.Items) == 0 {
+		page, _ = searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
+	}
+	if len(page.Items) == 0 {
+		return details, err
+	}
+	for time.Since(began) < electionTime && sleep.For(ctx, electionTime/20) == nil {
+		if details, err = findTransaction(ctx, c, text); !isUnavailable(err) {
+			return details, err
+		}
+	}
+	fmt.Fprintf(os.Stderr, "This is from the history alone, so a later attempt with the same key may be open: %s\n\n", display.Escape(err.Error()))
+	latest := lastBegun(page.Items)
+	return latest.Details(), nil
 }
 
 // findAudit returns the audit records of the transaction with an XID or a business key, or all if text is empty.

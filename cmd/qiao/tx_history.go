@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/internal/duration"
 	"github.com/qiao-tx/qiao/server/operator"
 )
@@ -89,7 +89,7 @@ func timeSetter(at *time.Time) func(string) error {
 			*at = time.Now().Add(-age)
 			return nil
 		}
-		for _, layout := range []string{time.RFC3339, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
+		for _, layout := range []string{time.RFC3339, zonedTime, time.DateTime, "2006-01-02 15:04", time.DateOnly} {
 			if *at, err = time.ParseInLocation(layout, text, time.Local); err == nil {
 				return nil
 			}
@@ -122,7 +122,6 @@ func updateCoverage(all *operator.Coverage, latest operator.Coverage) {
 
 func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out, progress io.Writer) error {
 	buffered := bufio.NewWriter(out)
-	lines := json.NewEncoder(buffered)
 	var coverage operator.Coverage
 	for count, reported := 0, time.Now(); ; {
 		page, err := c.History(ctx, f)
@@ -130,7 +129,7 @@ func exportHistory(ctx context.Context, c *operator.Client, f operator.HistoryFi
 			return errors.New(describeCoverage(&coverage))
 		}
 		for i := 0; i < len(page.Items) && err == nil; i++ {
-			err = lines.Encode(&page.Items[i])
+			err = display.JSON(buffered, &page.Items[i])
 		}
 		if err == nil {
 			err = buffered.Flush()

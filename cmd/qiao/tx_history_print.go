@@ -54,7 +54,18 @@ func describeCoverage(c *operator.Coverage) string {
 	return text
 }
 
-func localTime(at time.Time) string { return at.Local().Format(time.DateTime) }
+// zonedTime has no space before the zone, which would add a column for scripts that split lines.
+const zonedTime = time.DateTime + "-07:00"
+
+func localTime(at time.Time) string { return at.Local().Format(zonedTime) }
+
+// shownName replaces the protocol's prefix of a saga's name.
+func shownName(name string) string {
+	if machine, ok := strings.CutPrefix(name, "$Saga_"); ok {
+		name = "saga " + machine
+	}
+	return display.OrDash(name)
+}
 
 func outcomeText(status string, uncertain bool) string {
 	if uncertain {
@@ -72,7 +83,8 @@ func printFinished(out io.Writer, d *operator.Details) {
 	if d.Cause == "" && strings.HasSuffix(d.Status, "Rollbacked") {
 		fmt.Fprintf(out, "cause\tnone was reported: see the log of %s\n", display.OrDash(d.Application))
 	}
-	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", display.OrDash(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
+	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
 	fmt.Fprintf(out, "services\t%s\n", display.OrDash(strings.Join(d.Services, ", ")))
 	fmt.Fprintf(out, "began\t%s\nended\t%s, after %s\n", localTime(d.Began), localTime(d.Ended), max(d.Ended.Sub(d.Began), 0))
+	printTimeline(out, d)
 }

@@ -53,9 +53,9 @@ func rolledBackOrder(t *testing.T, p *serverProcess) (x string) {
 
 func explainsOrder(t *testing.T, p *serverProcess, x string) {
 	h := &hanging{T: t, server: p}
+	eventuallyPrints(t, x, "tx", "list", "--key", "order-4711", "--server", p.address)
 	eventuallyPrints(t, "shop, stock, payment", "tx", "show", "order-4711", "--server", p.address)
 	require.Regexp(t, `Rollbacked \(ended\)\nkey +order-4711\ncause +sold out\nname +buy(?s:.*)\nbegan +20.*\nended +20`, h.run("tx", "show", x))
-	require.Contains(t, h.run("tx", "list", "--key", "order-4711"), x)
 	require.Contains(t, h.run("tx", "history", "--failed", "--service", "payment", "--cause", "sold", "--since", "1d"), x)
 	var f operator.Finished
 	require.NoError(t, json.Unmarshal([]byte(h.run("tx", "export")), &f), "exactly one line")

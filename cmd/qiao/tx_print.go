@@ -83,8 +83,8 @@ func printDetails(out io.Writer, d *operator.Details) {
 		printRecords(out, d.Audit)
 		return
 	}
-	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", display.OrDash(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
-	fmt.Fprintf(out, "age\t%s, since %s\n", display.Since(d.Began), d.Began.Local().Format(time.DateTime))
+	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
+	fmt.Fprintf(out, "age\t%s, since %s\n", display.Since(d.Began), localTime(d.Began))
 	switch {
 	case d.Awaits != "":
 		fmt.Fprintf(out, "waits for\t%s\n", display.Escape(d.Awaits))
@@ -207,7 +207,7 @@ func recordLine(r *operator.Record) string {
 	if r.Branch != 0 {
 		what += fmt.Sprintf(" branch %d", r.Branch)
 	}
-	return fmt.Sprintf("%s\t%s\t%s (%s)\t%s → %s\t%s", r.At.Local().Format(time.DateTime), what,
+	return fmt.Sprintf("%s\t%s\t%s (%s)\t%s → %s\t%s", localTime(r.At), what,
 		display.OrDash(r.Who), display.Escape(r.From), display.OrDash(r.Before), display.OrDash(r.After), display.Escape(r.Reason))
 }
 

@@ -2,10 +2,14 @@
 package display
 
 import (
+	"encoding/json"
 	"fmt"
+	"io"
 	"strings"
 	"time"
 	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
 )
 
 // Escape escapes unprintable characters, so that a text from a user or a service cannot control the terminal.
@@ -22,6 +26,26 @@ func Escape(text string) string {
 		}
 	}
 	return b.String()
+}
+
+// JSON writes a value as one line. Unlike encoding/json, it escapes all unprintable characters.
+func JSON(out io.Writer, value any) error {
+	encoded, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	line := make([]byte, 0, len(encoded)+1)
+	for _, r := range string(encoded) {
+		if unicode.IsPrint(r) {
+			line = utf8.AppendRune(line, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			line = fmt.Appendf(line, `\u%04x`, unit)
+		}
+	}
+	_, err = out.Write(append(line, '\n'))
+	return err
 }
 
 // OrDash keeps a column of a table from being empty.

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// printTimeline writes the hazards and events of a finished transaction, and what they leave out.
+func printTimeline(out io.Writer, d *operator.Details) {
+	t := d.Timeline
+	if t == nil {
+		fmt.Fprint(out, "timeline\tnone was kept: see docs/history.md\n")
+		return
+	}
+	for _, h := range t.Hazards {
+		fmt.Fprintf(out, "warning\t%s at %s: %s\n\t%s\n", display.Escape(h.Kind), localTime(h.At), display.Escape(h.Cause), display.Escape(h.Remedy))
+	}
+	if fmt.Fprintln(out); len(t.Events) > 0 {
+		fmt.Fprintln(out, "TIME\tEVENT\tATTEMPTS\tSERVICE\tBRANCH OR STEP")
+	}
+	for i := range t.Events {
+		printEvent(out, &t.Events[i])
+	}
+	note := func(applies bool, text string) {
+		if applies {
+			fmt.Fprintln(out, text)
+		}
+	}
+	note(t.Saga && strings.HasSuffix(d.Status, "Rollbacked") && !d.Uncertain, "When the saga ended, its engine had nothing left to compensate.")
+	note(t.Saga, "A saga shows only what its engine has reported; docs/history.md says what that leaves out.")
+	note(t.Omitted > 0, fmt.Sprintf("Events left out of the middle: %d.", t.Omitted))
+	note(t.MoreAttempts, "There may have been more failed attempts than are counted here.")
+	note(t.MoreHazards, "There were more warnings than are shown here.")
+	note(t.Incomplete, "The timeline is incomplete: events or whole branches were not recorded.")
+}
+
+func printEvent(out io.Writer, e *operator.Event) {
+	at, attempts, what := "unknown", "-", strings.TrimSpace(e.Type+" "+e.Resource)
+	if !e.At.IsZero() {
+		at = e.At.Local().Format("2006-01-02 15:04:05.000-07:00")
+	}
+	if e.Attempts > 0 {
+		attempts = fmt.Sprint(e.Attempts)
+	}
+	if len(e.Tables) > 0 {
+		what += " (" + strings.Join(e.Tables, ", ") + ")"
+	}
+	if e.Compensation != "" {
+		what += " by " + e.Compensation
+	}
+	if !e.Until.IsZero() {
+		what += " until " + localTime(e.Until)
+	}
+	if what != "" && e.Detail != "" {
+		what += ": "
+	}
+	fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", at, display.Escape(string(e.Kind)), attempts, display.OrDash(e.Service), display.OrDash(strings.TrimSpace(what+e.Detail)))
+}
