@@ -2,12 +2,13 @@ package console_test
 
 import (
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// finished are an ordinary transaction, one with hostile texts, and one of which only the outcome is left.
+// finished are an ordinary transaction, one with hostile texts, a saga, and one of which only the outcome is left.
 func (f *fake) finished() []operator.Details {
 	began := f.ago(time.Hour)
 	kept := func(xid, name, key, cause string, uncertain bool, services ...string) operator.Details {
@@ -17,25 +18,36 @@ func (f *fake) finished() []operator.Details {
 				Name: name, Key: key, Cause: cause, Began: began,
 			},
 			Ended: began.Add(250 * time.Millisecond), Services: services, Uncertain: uncertain,
+			Timeline: &operator.Timeline{
+				Incomplete: uncertain,
+				Hazards:    []operator.TimelineHazard{{At: began, Kind: "late-write", Cause: name, Remedy: "finish all writes first"}},
+				Events: []operator.Event{
+					{At: began, Kind: operator.EventRollbackFailed, Branch: 1, Type: "TCC", Service: services[1], Resource: "refund", Attempts: 2, Until: began, Detail: cause},
+					{At: began, Kind: operator.EventRolledBack, Branch: 1, Type: "TCC", Service: services[1], Resource: "refund", Attempts: 3},
+					{Kind: operator.EventUnknown, Branch: 2, Type: "AT", Service: services[0], Resource: key, Tables: []string{name}},
+				},
+			},
 		}
 	}
 	return []operator.Details{
 		kept("tc:8091:1", "place order", "order-900", "sold out", false, "order-service", "stock-service"),
 		kept("tc:8091:2", markup, wild, wild, true, wild, markup),
+		kept("tc:8091:4", "$Saga_return", "return-order-900", "Traceback:"+strings.Repeat("\n  a frame", 80), false, "shop", "shop"),
 		{Transaction: operator.Transaction{XID: "tc:8091:3", Status: "Committed", Phase: operator.Ended}},
 	}
 }
 
 func (f *fake) history(r *http.Request) operator.History {
-	page := operator.History{Coverage: operator.Coverage{
+	page := operator.History{Items: []operator.Finished{}, Coverage: operator.Coverage{
 		CommittedSince: f.ago(48 * time.Hour), FailedSince: f.ago(200 * time.Hour),
 		Gaps: []operator.Gap{{From: f.ago(3 * time.Hour), To: f.ago(2 * time.Hour), Cause: operator.GapStopped}},
 	}}
-	for _, d := range f.finished()[:2] {
-		if r.URL.RawQuery == "" || r.FormValue("key") == d.Key {
+	for _, d := range f.finished()[:3] {
+		if r.URL.RawQuery == "" || r.FormValue("key") == d.Key || r.FormValue("xid") == d.XID ||
+			r.FormValue("search") != "" && operator.MatchesKey(d.Key, r.FormValue("search")) {
 			page.Items = append(page.Items, operator.Finished{
 				XID: d.XID, Status: d.Status, Uncertain: d.Uncertain, Name: d.Name, Key: d.Key, Cause: d.Cause,
-				Began: d.Began, Ended: d.Ended, Services: d.Services,
+				Began: d.Began, Ended: d.Ended, Services: d.Services, Timeline: d.Timeline,
 			})
 		}
 	}

@@ -129,11 +129,19 @@ test("a finished order is explained from its number, and nothing is invented whe
   await page.keyboard.press("Enter");
   await page.getByText("The history reaches back to").waitFor();
   await page.getByText("may be missing: a server was down").waitFor();
+  const other = await page.getByRole("row", { name: "return-order-900" }).innerText(); // the exact key does not hide it
+  assert.match(other, /Saga return.*Traceback/s);
+  assert.doesNotMatch(other, /a frame|\$Saga_/);
+  assert.equal(await page.locator("main .status.done").count(), 0);
   await page.getByRole("link", { name: "tc:8091:1" }).click();
   await page.getByText("Cause of the rollback: sold out").waitFor();
   assert.match(await page.locator("main").innerText(), /place order.*order-900.*250 ms.*stock-service/s);
+  assert.match(await page.getByRole("row", { name: "Rolled back" }).innerText(), /\d\.\d{3} GMT.*refund.*stock-service\s+3/s);
+  await page.getByRole("row", { name: /Time unknown.*Outcome unknown/ }).waitFor();
+  await page.getByText("Warning: late-write").waitFor();
+  await page.route("**/transactions/*2", (route) => route.fulfill({ status: 503, json: { code: "unavailable", message: "no leader" } }));
   await show(page, all.finished);
-  assert.equal(await page.locator("main .status").innerText(), "Unknown after a restore");
+  assert.match(await page.locator("main").innerText(), /from the history alone.*Unknown after a restore.*timeline is incomplete/s);
   await show(page, "#/transactions/tc:8091:3");
   await page.getByText("Only its outcome is available").waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /unnamed|No service|Timeline|Began|NaN/);

@@ -32,3 +32,11 @@ test("each phrase of a reason is translated whole, and its values and a service'
     assert.equal(inChinese(filled(english)), filled(chinese));
   }
 });
+
+test("the reason for changed rows keeps only their names and values", () => {
+  const reason = "the rows were changed by others since the global transaction changed them, so it does not overwrite them: " +
+    'table T, row K=1, column C: expected "A B", found 7\ntable T, row K=1: C before 1, after "A B", found 7\n' +
+    "table T, row K=2: before no row, after a row, found no row";
+  assert.doesNotMatch(inChinese(reason), /[a-z]/);
+  assert.match(inChinese(reason), /T.*K=1.*C.*"A B".*7/);
+});

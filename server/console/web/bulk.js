@@ -3,7 +3,7 @@
 import * as api from "./api.js";
 import { modal, reasonFields, reasonOf } from "./dialog.js";
 import { number } from "./format.js";
-import { failure, status, text, xid } from "./parts.js";
+import { failure, nameOf, status, text, xid } from "./parts.js";
 import { h, render } from "./view.js";
 import { consequence, named, t, translated } from "./words.js";
 
@@ -174,7 +174,7 @@ function preview(job, onsubmit) {
       h("select", { value: job.action, onchange }, actions.map((action) => h("option", { value: action }, named("action", action))))),
     h("p", { role: "status" }, t("bulk.preview", { n: number(planned.length), skipped: number(job.items.length - planned.length) })),
     h("ul", { class: "many" }, planned.map(({ seen }) =>
-      h("li", { key: seen.xid }, status(seen.status), " ", text(seen.key), " ", text(seen.name), " ", xid(seen.xid)))),
+      h("li", { key: seen.xid }, status(seen.status), " ", text(seen.key), " ", nameOf(seen), " ", xid(seen.xid)))),
     [...consequences].map((sentence) => h("p", { key: sentence, class: "consequence" }, text(consequence(sentence)))),
     reasonFields(),
     h("button", { type: "submit", class: "primary", disabled: planned.length === 0 },

@@ -1,7 +1,7 @@
 // The dialog in which an operator confirms an action.
 
 import * as api from "./api.js";
-import { copyButton, failure, shell, status, text } from "./parts.js";
+import { copyButton, failure, nameOf, shell, status, text } from "./parts.js";
 import { self } from "./people.js";
 import { h, render } from "./view.js";
 import { consequence, named, remember, remembered, t } from "./words.js";
@@ -79,7 +79,7 @@ export function confirm(details, offer, changed) {
 
   const form = () =>
     h("form", { onsubmit },
-      h("p", { class: "xid" }, text(details.name || t("unnamed")), " ", details.xid, copyButton(details.xid, details.xid)),
+      h("p", { class: "xid" }, nameOf(details), " ", details.xid, copyButton(details.xid, details.xid)),
       h("p", { class: "consequence" }, h("b", null, t("consequence")), " ", text(consequence(offer.consequence))),
       work(offer),
       offer.work?.result && h("label", null, h("span", null, t("stepResult")),

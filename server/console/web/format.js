@@ -54,12 +54,23 @@ export function relative(time) {
   return ahead > 0 ? t("in", { age: duration(ahead) }) : t("ago", { age: duration(-ahead) });
 }
 
+/** @type {Intl.DateTimeFormatOptions} */
+const zoned = {
+  year: "numeric", month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23",
+  timeZoneName: "shortOffset",
+};
+
 /**
- * Date and time of day, in the browser's time zone.
+ * Date and time of day, with the browser's time zone.
  * @param {string | number} time
  */
-export const moment = (time) =>
-  new Date(time).toLocaleString(language(), { dateStyle: "medium", timeStyle: "medium", hourCycle: "h23" });
+export const moment = (time) => new Date(time).toLocaleString(language(), zoned);
+
+/**
+ * A moment with its milliseconds.
+ * @param {string} time
+ */
+export const preciseMoment = (time) => new Date(time).toLocaleString(language(), { ...zoned, fractionalSecondDigits: 3 });
 
 /**
  * The time of day alone.

@@ -13,6 +13,22 @@ import { named, t } from "./words.js";
  */
 export const text = (value) => h("bdi", null, value);
 
+/**
+ * The name of a transaction, without the prefix by which the protocol marks a saga.
+ * @param {{ name: string }} tx
+ */
+export const nameOf = ({ name }) => text(name.replace(/^\$Saga_(.*)/s, (_, machine) => t("sagaNamed", { name: machine })) || t("unnamed"));
+
+/**
+ * A text that may be as long as a stack trace: its beginning, which opens to the whole.
+ * @param {string} value
+ */
+export function excerpt(value) {
+  const [beginning = ""] = /^.{0,160}/u.exec(value.trim()) ?? [];
+  const whole = h("div", { class: "pre" }, text(value));
+  return beginning === value.trim() ? whole : h("details", { class: "excerpt" }, h("summary", null, text(`${beginning} …`)), whole);
+}
+
 /** @type {[RegExp, string][]} */
 const tones = [
   [/Stop/, "stopped"],
@@ -20,7 +36,9 @@ const tones = [
   [/Retry/, "waiting"],
   [/^(Begin|Registered|PhaseOneDone|PhaseOneRDONLY)$/, "open"],
   [/ing$/, "working"],
-  [/Committed$|Rollbacked$|Finished/, "done"],
+  [/Committed$/, "done"],
+  [/Rollbacked$/, "undone"],
+  [/Finished/, "stopped"],
 ];
 
 /**

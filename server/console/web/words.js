@@ -66,7 +66,7 @@ export const translated = (reason = "") => (current === "zh" ? inChinese(reason)
 
 /**
  * What to do about hazards, in the language of the page.
- * @param {operator.Hazards} found
+ * @param {{ kind: string, remedy: string }} found
  */
 export const hazardRemedy = (found) => (current === "zh" && remedies[found.kind]) || found.remedy;
 

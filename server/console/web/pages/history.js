@@ -2,7 +2,8 @@
 
 import * as api from "../api.js";
 import { moment, offset } from "../format.js";
-import { empty, facts, failure, field, filterForm, pager, section, status, table, text, xid } from "../parts.js";
+import { empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
+import { finishedTimeline } from "../timeline.js";
 import { h } from "../view.js";
 import { named, t, translated } from "../words.js";
 
@@ -46,16 +47,18 @@ const instant = (local) => (local && Date.parse(local) ? new Date(local).toISOSt
 let cached;
 
 /**
- * A text is tried as a key first, which is indexed; a part of a name is not. The longer a search takes, the less often
- * an open page repeats it.
+ * The exact matches of a key come first: it is indexed, while the search for other matches may take many pages to reach
+ * them. The longer a search takes, the less often an open page repeats it.
  * @param {Route} route
  * @param {api.Query} query
  */
 async function search(route, query) {
   const began = Date.now();
   if (cached?.route === route && began < cached.until) return cached.page;
-  const byKey = query.search ? await api.history({ ...query, search: undefined, key: query.search }) : undefined;
-  const page = byKey?.items.length ? byKey : await api.history(query);
+  const byKey = query.search && !query.cursor && !query.key;
+  const exact = byKey ? (await api.history({ ...query, search: undefined, key: query.search })).items : [];
+  const page = await api.history(query);
+  page.items = [...exact, ...page.items.filter((tx) => !exact.some((other) => other.xid === tx.xid))];
   cached = { route, page, until: Date.now() + Math.min(30_000, 50 * (Date.now() - began)) };
   return page;
 }
@@ -103,26 +106,26 @@ function results({ items, next, coverage: { committedSince, failedSince, gaps } 
     items.length === 0 ? empty(t(next ? "more" : "history.none")) : table(t("history.finished"), [
       { title: t("history.outcome"), cell: outcome },
       { title: t("history.ended"), class: "name", cell: (tx) => [dateTime(tx.ended), h("div", { class: "quiet" }, took(tx.began, tx.ended))] },
-      { title: t("name"), class: "name", cell: (tx) => [text(tx.name), tx.key && h("div", { title: t("businessKey") }, h("b", null, text(tx.key)))] },
+      { title: t("name"), class: "name", cell: (tx) => [nameOf(tx), tx.key && h("div", { title: t("businessKey") }, h("b", null, text(tx.key)))] },
       { title: t("services"), class: "name", cell: (tx) => tx.services.map((s) => h("div", null, text(s))) },
       { title: t("xid"), cell: (tx) => xid(tx.xid) },
-      { title: t("rollbackCause"), class: "wide", cell: (tx) => h("div", { class: "pre" }, text(translated(tx.cause))) },
+      { title: t("rollbackCause"), class: "wide", cell: (tx) => excerpt(translated(tx.cause)) },
     ], items, (tx) => tx.xid + tx.ended),
   ];
 }
 
 /**
  * What is kept of one finished transaction.
- * @param {operator.Details} d
+ * @param {operator.Details | operator.Finished} d
  */
 export function finished(d) {
-  const title = h("p", { class: "line big" }, outcome(d), " ", h("b", null, text(d.name)));
+  const title = h("p", { class: "line big" }, outcome(d), " ", d.name && h("b", null, nameOf(d)));
   if (!d.began || !d.ended) return [title, h("p", null, t("history.outcomeOnly"), " ", h("a", { href: "#/history" }, t("history")))];
   return [
     title,
     d.key && h("p", { key: "key", class: "pre" }, `${t("businessKey")}: `, h("b", null, text(d.key))),
     d.status !== "Committed" &&
-      h("p", { key: "cause", class: "pre" }, `${t("rollbackCause")}: `, d.cause ? text(translated(d.cause)) : t("history.noCause")),
+      h("div", { key: "cause", class: "cause" }, `${t("rollbackCause")}: `, d.cause ? excerpt(translated(d.cause)) : t("history.noCause")),
     facts([
       [t("history.began"), dateTime(d.began)],
       [t("history.ended"), dateTime(d.ended)],
@@ -131,5 +134,6 @@ export function finished(d) {
       [t("group"), text(d.group)],
       [t("services"), d.services?.map((s) => h("div", null, text(s)))],
     ]),
+    finishedTimeline(d),
   ];
 }

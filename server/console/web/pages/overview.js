@@ -1,7 +1,7 @@
 import * as api from "../api.js";
 import { beginTime, chart, growth, keptMinutes, level } from "../chart.js";
 import { age, number } from "../format.js";
-import { empty, facts, section, since, status, table, text, transactionAddress, xid } from "../parts.js";
+import { empty, facts, nameOf, section, since, status, table, text, transactionAddress, xid } from "../parts.js";
 import { h } from "../view.js";
 import { hazardRemedy, named, t, translated } from "../words.js";
 
@@ -77,7 +77,7 @@ const isReady = (seen) => seen.ready === "" || seen.ready === "ok";
 
 /** @param {operator.Transaction} tx */
 const oldest = (tx) =>
-  h("p", { class: "line" }, status(tx.status), " ", since(tx.began), " ", text(tx.name || t("unnamed")), " ", xid(tx.xid));
+  h("p", { class: "line" }, status(tx.status), " ", since(tx.began), " ", nameOf(tx), " ", xid(tx.xid));
 
 /**
  * @param {operator.Node[]} all

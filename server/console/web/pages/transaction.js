@@ -2,14 +2,14 @@ import * as api from "../api.js";
 import { confirm, work } from "../dialog.js";
 import { differences, repairButton } from "../differences.js";
 import { number, offset } from "../format.js";
-import { copyButton, empty, facts, section, since, status, text, when, xid } from "../parts.js";
+import { copyButton, empty, facts, nameOf, section, since, status, text, when, xid } from "../parts.js";
 import { records } from "./audit.js";
 import { finished } from "./history.js";
 import { saga } from "../saga.js";
 import { h } from "../view.js";
 import { consequence, named, t, translated } from "../words.js";
 
-/** @typedef {{ xid: string, details?: operator.Details, gone?: api.Failure, audit: operator.Record[] }} Seen */
+/** @typedef {{ xid: string, details?: operator.Details, gone?: api.Failure, kept?: operator.Finished, audit: operator.Record[] }} Seen */
 
 /** @type {Seen | undefined} */
 let last;
@@ -24,18 +24,22 @@ export const transaction = {
       const details = await api.transaction(id);
       last = { xid: id, details, audit: details.audit };
     } catch (error) {
+      if (error instanceof api.Failure && error.code === "unavailable") { // the history needs no leader
+        const [kept] = (await api.history({ xid: id }).catch(() => undefined))?.items ?? [];
+        if (kept?.xid === id) return { xid: id, kept, audit: [] };
+      }
       if (!(error instanceof api.Failure) || error.code !== "not_found") throw error;
       const { items } = await api.audit({ xid: id });
       last = { xid: id, details: last?.xid === id ? last.details : undefined, gone: error, audit: items };
     }
     return last;
   },
-  show: ({ xid: id, details, gone, audit }, { refresh }) => [
+  show: ({ xid: id, details, gone, kept, audit }, { refresh }) => [
     h("p", null, h("a", { href: "#/transactions" }, `← ${t("back")}`)),
     h("p", { class: "xid big" }, id, copyButton(id, t("xid"))),
     gone && h("div", { key: "gone", class: "notice done", role: "status" },
       h("b", null, t("gone")), h("p", null, t("goneExplain")), details && h("p", null, t("lastSeen"))),
-    !gone && details?.phase === "ended" && h("div", { key: "ended", class: "notice done", role: "status" }, t("ended")),
+    !gone && details?.phase === "ended" && h("div", { key: "ended", class: "quiet", role: "status" }, t("ended")),
     details?.phase === "ended" ? finished(details) : details && [
       summary(details),
       !gone && section(t("actions"), actions(details, refresh)),
@@ -44,13 +48,14 @@ export const transaction = {
       section(t("tree"), tree(details)),
       section(t("timeline"), timeline(details)),
     ],
-    section(t("audit"), audit.length > 0 ? records(audit, false) : h("p", { class: "quiet" }, t("noAuditOne"))),
+    kept ? [h("p", { key: "alone", class: "notice waiting" }, t("history.alone")), finished(kept)] :
+      section(t("audit"), audit.length > 0 ? records(audit, false) : h("p", { class: "quiet" }, t("noAuditOne"))),
   ],
 };
 
 /** @param {operator.Details} d */
 const summary = (d) => [
-  h("p", { class: "line big" }, status(d.status), " ", h("b", null, text(d.name || t("unnamed")))),
+  h("p", { class: "line big" }, status(d.status), " ", h("b", null, nameOf(d))),
   d.key && h("p", { key: "key", class: "pre" }, `${t("businessKey")}: `, h("b", null, text(d.key))),
   d.cause && h("p", { key: "cause", class: "pre" }, `${t("rollbackCause")}: `, text(translated(d.cause))),
   d.awaits && h("p", { key: "awaits" }, text(t("sagaAwaits", { what: d.awaits }))),

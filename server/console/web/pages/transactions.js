@@ -1,7 +1,7 @@
 import * as api from "../api.js";
 import { actOnAll } from "../bulk.js";
 import { number } from "../format.js";
-import { empty, field, filterForm, pager, since, status, table, text, xid } from "../parts.js";
+import { empty, field, filterForm, nameOf, pager, since, status, table, text, xid } from "../parts.js";
 import { problemGroups } from "../problems.js";
 import { h } from "../view.js";
 import { named, t, translated } from "../words.js";
@@ -51,7 +51,7 @@ export const transactions = {
 
 /** @param {operator.Transaction} tx */
 const identity = (tx) => [
-  text(tx.name || t("unnamed")),
+  nameOf(tx),
   tx.key && h("div", { title: t("businessKey") }, h("b", null, text(tx.key))),
   h("div", { class: "quiet" }, text(tx.application)),
 ];

@@ -4,6 +4,12 @@
 
 /** @type {Record<string, string>} */
 export const reasons = {
+  "the rows were changed by others": "这些行被其他写入方修改过",
+  " since the global transaction changed them, so it does not overwrite them: ": "（在全局事务修改它们之后），因此回滚不会覆盖它们：",
+  "… and further rows": "……以及更多的行",
+  "committed, although ": "已提交，但是",
+  "refused to commit, because ": "拒绝提交，因为",
+  "no successful reply accounts for ": "没有任何成功的应答对应 ",
   "the rows are as they were before the statement, but perhaps by chance: ": "这些行与语句执行前相同，但可能只是巧合：",
   "to keep the other writer's change, use qiao tx sql; if the rows are right, use qiao tx resolve":
     "要保留其他写入方的修改，请用 qiao tx sql；如果这些行是正确的，请用 qiao tx resolve",
@@ -82,5 +88,18 @@ const rules = Object.entries(reasons).map(([english, chinese]) => ({
   replacement: chinese.replace(place, "$$<$1>"),
 }));
 
+/**
+ * The lines about changed rows (datasource/image). Their values may have spaces, and their words are too common to be
+ * replaced elsewhere.
+ * @param {string} text
+ */
+const rowsInChinese = (text) =>
+  text.replace(/table (\S+), row (.+?)(?:, column (\S+))?: ((?:expected|(?:\S+ )?before) .*)/g, (_, table, key, column, /** @type {string} */ values) =>
+    `表 ${table}，行 ${key}${column ? `，列 ${column}` : ""}：${values
+      .replace(/^expected (.*?), found /, "应为 $1，现为 ")
+      .replace(/\bbefore (.*?), after (.*?), found /g, "事务前为 $1，事务后为 $2，现为 ")
+      .replace(/为 (a row|one)\b/g, "为“存在”")
+      .replace(/为 (no row|none|no such column)\b/g, "为“不存在”")}`);
+
 /** @param {string} reason */
-export const inChinese = (reason) => rules.reduce((text, rule) => text.replace(rule.pattern, rule.replacement), reason);
+export const inChinese = (reason) => rules.reduce((text, rule) => text.replace(rule.pattern, rule.replacement), rowsInChinese(reason));

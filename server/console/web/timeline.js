@@ -1,0 +1,62 @@
+// The timeline of a finished transaction: its hazards, its events, and what they leave out.
+
+import { moment, number, preciseMoment } from "./format.js";
+import { excerpt, section, table, text } from "./parts.js";
+import { h } from "./view.js";
+import { hazardRemedy, named, t, translated } from "./words.js";
+
+/** @type {[RegExp, string][]} */
+const tones = [
+  [/failed/, "trouble"],
+  [/unknown/, "waiting"],
+  [/committed|succeeded/, "done"],
+  [/rolled back|compensated/, "undone"],
+  [/decided|operator|by hand/, "stopped"],
+];
+
+/** @param {operator.Event} e */
+const kind = (e) => h("span", { class: `status ${tones.find(([pattern]) => pattern.test(e.kind))?.[1] ?? "open"}` }, named("happened", e.kind));
+
+/** @param {operator.Event} e */
+function subject(e) {
+  const [, machine, step] = (e.type === "SAGA" && /^(.*?)#(.*)$/s.exec(e.resource ?? "")) || [];
+  const name = step ?? e.tables?.join(", ");
+  return [
+    e.type && h("div", { key: "name", title: `${t("branch")} ${e.branch}` },
+      h("b", null, text(name ?? e.resource)), " ", h("span", { class: "tag" }, e.type), " ",
+      name && h("span", { class: "quiet" }, text(machine ?? e.resource))),
+    e.compensation && h("div", { key: "by" }, text(t("timeline.compensation", { state: e.compensation }))),
+    e.detail && excerpt(translated(e.detail)),
+  ];
+}
+
+/** @param {operator.Event} e */
+const time = (e) => [
+  e.at ? h("time", { datetime: e.at }, preciseMoment(e.at)) : t("timeline.noTime"),
+  e.until && h("div", { class: "quiet" }, t("timeline.until", { time: moment(e.until) })),
+];
+
+/** @param {operator.Details | operator.Finished} d */
+export function finishedTimeline({ timeline, status, uncertain }) {
+  if (!timeline) return section(t("timeline"), h("p", { class: "quiet" }, t("timeline.none")));
+  const missing = [
+    timeline.incomplete && t("timeline.incomplete"),
+    timeline.omitted && t("timeline.omitted", { n: number(timeline.omitted) }),
+    timeline.moreAttempts && t("timeline.moreAttempts"),
+    timeline.moreHazards && t("timeline.moreHazards"),
+  ].filter(Boolean).join(" ");
+  const undone = status.endsWith("Rollbacked") && !uncertain;
+  return section(t("timeline"),
+    timeline.hazards?.map((found) => h("div", { class: "notice waiting" },
+      h("b", null, text(t("timeline.hazard", { kind: found.kind, time: moment(found.at) }))),
+      h("p", { class: "pre" }, text(translated(found.cause))), h("p", null, hazardRemedy(found)))),
+    missing && h("p", { key: "missing", class: "notice waiting" }, missing),
+    timeline.events.length > 0 && table(t("timeline"), [
+      { title: t("timeline.time"), class: "name", cell: time },
+      { title: t("timeline.event"), cell: kind },
+      { title: t("timeline.subject"), class: "wide", cell: subject },
+      { title: t("timeline.service"), class: "name", cell: (e) => text(e.service) },
+      { title: t("timeline.attempts"), class: "number", cell: (e) => e.attempts && number(e.attempts) },
+    ], timeline.events.map((e, place) => ({ ...e, place })), (e) => String(e.place)),
+    timeline.saga && h("p", { key: "saga", class: "quiet" }, undone && `${t("timeline.sagaUndone")} `, t("timeline.saga")));
+}
