@@ -59,7 +59,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		return e, fmt.Errorf("the statement has %d placeholders, %d arguments were given", st.Params, len(args))
 	}
 	scope := Scope{XID: "explain"}
-	s := newStep(&Tx{conn: c, scope: scope, implicit: true, journal: journal{source: c.source}}, Request{Parsed: st}, args, Discard)
+	s := newStep(&Tx{conn: c, scope: scope, implicit: true, journal: journal{source: c.source}}, Request{SQL: query, Parsed: st}, args, Discard)
 	unproven, refusal := c.checkCalls(ctx, scope, st)
 	if err := cmp.Or(refusal, unproven, s.makePlan(ctx)); err != nil {
 		return e, err
@@ -147,6 +147,9 @@ func roundTrips(s *step, steps []plan.Step) (trips []string) {
 	}
 	if s.session.pipeline() == nil {
 		return slices.Concat(head, trips, tail)
+	}
+	if _, ok := newOneTrip(s); ok {
+		return []string{strings.Join(append(head, trips...), " + "), strings.Join(tail, " + ")}
 	}
 	n := 0
 	for n < len(steps) && steps[n].Pipelined {
