@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/internal/netdelay"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
 
@@ -39,6 +40,9 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 	for _, database := range databases[1:] {
 		t.Run(database.name, func(t *testing.T) {
 			t.Parallel()
+			if database.name == "MySQL" { // where the DDL of other tests would make AT check its tables again
+				database.start = testenv.OwnMySQLServers()[1].Database
+			}
 			o := tenOrders(t, Server{database.driver, database.start(t)}, "hot-counter")
 			o.Workloads, o.Network = append(o.Workloads, typedSale()), netdelay.New(0)
 			defer o.Network.Close()

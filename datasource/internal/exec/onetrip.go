@@ -34,6 +34,9 @@ type oneTrip struct {
 // errStepwise means that the statement has had no effect, and is left to its strategy.
 var errStepwise = errors.New("the statement cannot travel with its images")
 
+// errMayRemain means that the server could not roll all of it back.
+var errMayRemain = errors.New("its changes may remain")
+
 // newOneTrip reports whether the connection and the statement allow it.
 func newOneTrip(s *step) (t oneTrip, ok bool) {
 	t = oneTrip{step: s, confirmed: len(s.session.checks) == 0}
@@ -147,9 +150,9 @@ func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	}
 	t.session.beginDue = t.change.Begin
 	if !complete && !t.confirmed { // cause is not wrapped, so that nothing runs the statement again
-		return fmt.Errorf("the statement was rolled back (%v), but its changes may remain, because a migration has given table %s "+
+		return fmt.Errorf("the statement was rolled back (%v), but %w, because a migration has given table %s "+
 			"an engine without transactions, or a trigger that writes to such a table: check the rows, and use InnoDB",
-			cause, t.Targets[0].Table.Name)
+			cause, errMayRemain, t.Targets[0].Table.Name)
 	}
 	t.changed, t.session.checks = false, nil
 	t.verify(t.Targets[0])

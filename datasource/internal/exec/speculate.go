@@ -2,6 +2,7 @@ package exec
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
 	"hash/crc32"
 	"strings"
@@ -86,7 +87,7 @@ func (l *locker) speculate(ctx context.Context, s *step, keys lockKey, run strat
 	case err != nil && ctx.Err() != nil:
 		l.tx.fail(err, s.changed)
 		return Result{}, errors.Join(reserveErr, err)
-	case errors.Is(reserveErr, rm.ErrLockConflict) && (err == nil || isRefusal(err) || s.dialect.Classify(err) != 0):
+	case errors.Is(reserveErr, rm.ErrLockConflict) && !isAny(err, driver.ErrBadConn, errMayRemain):
 		return Result{}, &takenRows{reserveErr, l.tx.scope.XID, keys}
 	case reserveErr == nil && s.mayHaveSeenUndone(keys, err):
 		all.avoid(keys)
