@@ -7,7 +7,6 @@ import (
 	"errors"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
@@ -44,8 +43,12 @@ var (
 	// plainText matches a statement in which each question mark is a placeholder, whatever the sql_mode. It has no
 	// division either, whose scale depends on the type that the server gives to a placeholder.
 	plainText = regexp.MustCompile(`^(?:[^'"\x60#/\\]|'[^'?\\]*'|"[^"?\\]*"|\x60[^\x60?]*\x60)*$`)
-	// unlikeLiteral matches a comment, and a placeholder that may be in ORDER BY, where a number would name a column.
-	unlikeLiteral = regexp.MustCompile(`(?is)--|\bBY\b.*\?`)
+	// unlikeLiteral matches a comment, a placeholder that may be in ORDER BY, where a number would name a column, and
+	// expressions in which a placeholder takes the type of the other operands.
+	unlikeLiteral = regexp.MustCompile(`(?is)--|\bBY\b.*\?|\b(CASE|COALESCE|GREATEST|IF|IFNULL|INTERVAL|LEAST|NULLIF)\b`)
+	// plainWords matches a string that needs no conversion of its character set, and cannot pass for a number or a time.
+	// MySQL converts those by other rules in a literal: '0.1' is a DOUBLE there, and an empty string is 0.
+	plainWords = regexp.MustCompile(`^[A-Za-z][ -~]*$`)
 )
 
 // inline returns a write with its arguments in its text, if that means the same as the prepared statement.
@@ -69,14 +72,13 @@ func (s *session) inline(st *statement) (string, bool) {
 		(len(args) == 0 || plainText.MatchString(st.query) && !unlikeLiteral.MatchString(st.query))
 }
 
-// sameAsLiteral excludes numbers in strings: MySQL calculates with a placeholder as DECIMAL, but with a literal as DOUBLE.
+// sameAsLiteral reports whether an argument has the type and value of its literal. A uint64 would become signed.
 func sameAsLiteral(arg any) bool {
 	switch v := arg.(type) {
-	case nil, int64, uint64:
+	case nil, int64:
 		return true
 	case string:
-		_, err := strconv.ParseFloat(strings.TrimSpace(v), 64)
-		return errors.Is(err, strconv.ErrSyntax)
+		return plainWords.MatchString(v)
 	}
 	return false
 }

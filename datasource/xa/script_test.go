@@ -219,12 +219,21 @@ func TestEveryFirstStatementIsInTheBranch(t *testing.T) {
 // A write in a branch has the result that it has without Qiao.
 func TestInlinedWrites(t *testing.T) {
 	onWire(t, "0", func(t *testing.T, e *env, _ *wire) {
-		e.exec(t.Context(), "CREATE TABLE item (id INT AUTO_INCREMENT PRIMARY KEY, price DECIMAL(30, 10), note VARCHAR(50))")
-		e.exec(t.Context(), "INSERT INTO item VALUES (1, 12345678901234567.89, 'a'), (2, 3, 'b')")
+		e.exec(t.Context(), "CREATE TABLE item (id INT AUTO_INCREMENT PRIMARY KEY, price DECIMAL(30, 10), note VARCHAR(50), made DATETIME)")
+		e.exec(t.Context(), "INSERT INTO item VALUES (1, 12345678901234567.89, 'a', NOW()), (2, 3, 'b', NOW())")
+		for _, db := range []*sql.DB{e.db, e.plain} {
+			db.SetMaxOpenConns(1)
+			_, err := db.Exec("SET character_set_connection = latin1") // to which literals are converted
+			require.NoError(t, err)
+		}
 		for query, args := range map[string][]any{
-			"INSERT INTO item VALUES (?, ?, ?)":                   {7, nil, "订单"},
+			"INSERT INTO item VALUES (?, ?, ?, NULL)":             {7, nil, "订单"},
 			"UPDATE item SET price = price -?":                    {-1},
 			"UPDATE item SET price = price - ?":                   {"0.01"},
+			"UPDATE item SET price = price * ?":                   {""},
+			"UPDATE item SET price = id - ?":                      {uint64(3)},
+			"UPDATE item SET price = price + COALESCE(?, 0)":      {"none"},
+			"DELETE FROM item WHERE made < ?":                     {"2024-02-29T10:00:00Z"},
 			"UPDATE item SET price = ? / price":                   {1},
 			"UPDATE item SET note = ?":                            {`'; \`},
 			"UPDATE item SET note = '?'":                          {" IS NULL OR "},
