@@ -105,18 +105,23 @@ func (c *innerConn) swap(next *physical) (old *physical) {
 	return old
 }
 
-func (c *innerConn) Park() bool { return c.statements == 1 && !c.stateful && c.detach() }
+func (c *innerConn) Replaceable() bool { return c.statements == 1 && !c.stateful }
+
+func (c *innerConn) Park() bool { return c.Replaceable() && c.detach() }
+
+// Discard opens another connection at once, because the application may hold this one as a sql.Conn.
+func (c *innerConn) Discard(ctx context.Context) bool {
+	p, err := c.dial(ctx)
+	if err == nil {
+		_ = c.swap(p).close()
+	}
+	return err == nil
+}
 
 // revive replaces a connection that was dead when it left the pool, and reports whether to repeat the call that failed
 // with err. database/sql does so for BeginTx and for autocommit statements, but cannot for a deferred BEGIN.
 func (c *conn) revive(ctx context.Context, err error, earlierStatements int) bool {
-	return earlierStatements == 0 && errors.Is(err, driver.ErrBadConn) && c.exec.BeginAgain(func() bool {
-		p, err := c.inner.dial(ctx)
-		if err == nil {
-			_ = c.inner.swap(p).close()
-		}
-		return err == nil
-	})
+	return earlierStatements == 0 && errors.Is(err, driver.ErrBadConn) && c.exec.BeginAgain(func() bool { return c.inner.Discard(ctx) })
 }
 
 // Close ends the connection of database/sql. A session that it still has may be broken or inside of a transaction.

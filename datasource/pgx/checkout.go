@@ -85,9 +85,16 @@ func (co *checkout) detach() error {
 	return nil
 }
 
-func (co *checkout) Park() bool {
+func (co *checkout) Replaceable() bool {
 	stateful := func(r exec.Request) bool { return co.exec.LeavesState(r.SQL) || strings.Contains(r.SQL, "search_path") }
-	return !co.pinned && !slices.ContainsFunc(co.running, stateful) && co.detach() == nil
+	return !co.pinned && !slices.ContainsFunc(co.running, stateful)
+}
+
+func (co *checkout) Park() bool { return co.Replaceable() && co.detach() == nil }
+
+func (co *checkout) Discard(ctx context.Context) bool {
+	_ = co.conn.Close(ctx) // the socket is closed in any case
+	return true
 }
 
 // Unpark shows the pool's hooks the values of the first acquisition, so that they prepare the session alike.

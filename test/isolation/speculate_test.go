@@ -22,22 +22,38 @@ import (
 func TestADeadlockThroughABlockedFirstStatementIsDetected(t *testing.T) {
 	onEachDatabase(t, func(t *testing.T, s *shop) {
 		manager, db := s.services[0].client.TM(), s.services[0].dbs[0]
-		var other sync.WaitGroup
-		err := manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
-			require.NoError(t, inTx(0, count)(ctx, db))
-			hasItem := make(chan string, 1)
-			other.Go(func() {
-				assert.NoError(t, manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
-					hasItem <- xid.FromContext(ctx)
-					return inTx(0, sell, count)(ctx, db)
-				}))
+		for i, c := range []struct{ before, after string }{{"", "SELECT 1"}, {"CREATE TEMPORARY TABLE own (n INT)", "DROP TABLE own"}} {
+			victim := start(t, s.nodes[0], []place{s.place}, datasource.Config{LockWait: patience}) // which knows of no earlier conflict
+			conn, err := victim.dbs[0].Conn(t.Context())
+			require.NoError(t, err)
+			if c.before != "" {
+				_, err = conn.ExecContext(t.Context(), c.before)
+				require.NoError(t, err)
+			}
+			var other sync.WaitGroup
+			err = manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+				require.NoError(t, inTx(0, count)(ctx, db))
+				hasItem := make(chan string, 1)
+				other.Go(func() {
+					assert.NoError(t, manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+						hasItem <- xid.FromContext(ctx)
+						return inTx(0, sell, count)(ctx, db)
+					}))
+				})
+				s.awaitWaiting(t, <-hasItem)
+				tx, err := conn.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				_, err = tx.ExecContext(ctx, sell)
+				assert.NoError(t, tx.Rollback())
+				return err
 			})
-			s.awaitWaiting(t, <-hasItem)
-			return inTx(0, sell)(ctx, db)
-		})
-		other.Wait()
-		require.ErrorIs(t, err, tm.ErrDeadlock)
-		require.Equal(t, 1, s.sold(t))
+			other.Wait()
+			require.ErrorIs(t, err, tm.ErrDeadlock)
+			require.Equal(t, i+1, s.sold(t))
+			_, err = conn.ExecContext(t.Context(), c.after)
+			require.NoError(t, err, "the victim keeps its connection")
+			require.NoError(t, conn.Close())
+		}
 	})
 }
 
@@ -70,4 +86,35 @@ func TestAFirstStatementSeesARollbackThatPrecedesItsReservation(t *testing.T) {
 	buying.Wait()
 	require.ErrorIs(t, err, errDeclined)
 	require.Equal(t, 1, s.sold(t))
+}
+
+// Otherwise it would lock one row while it waits for the other, and deadlock with a holder that goes on to the first.
+func TestAFirstStatementOfSeveralRowsWaitsWithoutLocks(t *testing.T) {
+	onEachDatabase(t, func(t *testing.T, s *shop) {
+		manager, db := s.services[0].client.TM(), s.services[0].dbs[0]
+		var other sync.WaitGroup
+		err := manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+			require.NoError(t, inTx(0, sell)(ctx, db))
+			tx, err := db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			defer tx.Rollback()
+			_, err = tx.ExecContext(ctx, "SELECT sold FROM item WHERE id = 2 FOR UPDATE")
+			require.NoError(t, err)
+			waiter := make(chan string, 1)
+			other.Go(func() {
+				assert.NoError(t, manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+					waiter <- xid.FromContext(ctx)
+					return inTx(0, "UPDATE item SET sold = sold + 1 WHERE id IN (1, 2)")(ctx, db)
+				}))
+			})
+			s.awaitWaiting(t, <-waiter)
+			if _, err := tx.ExecContext(ctx, sell); err != nil {
+				return err
+			}
+			return tx.Commit()
+		})
+		other.Wait()
+		require.NoError(t, err)
+		require.Equal(t, 3, s.sold(t))
+	})
 }

@@ -9,6 +9,10 @@ import (
 
 // Pooled is a Driver that can change its connection while the application could not notice.
 type Pooled interface {
+	// Replaceable reports whether nothing that the application has done depends on this session.
+	Replaceable() bool
+	// Discard closes a replaceable connection, which rolls its transaction back, and reports whether it did.
+	Discard(ctx context.Context) bool
 	// Park gives the connection up, and reports whether it did. Until Unpark has succeeded, statements fail.
 	Park() bool
 	Unpark(ctx context.Context, xid string) error

@@ -44,10 +44,13 @@ func (s *speculations) avoid(keys lockKey) {
 }
 
 // maySpeculate reports whether a restartable statement can run twice unnoticed, and probably need not. Sequences and
-// variables survive a rollback, and a snapshot must not precede the turn.
+// variables survive a rollback, and a snapshot must not precede the turn. A statement that locks several rows could
+// deadlock with their holder, and interrupting one that is blocked ends its session.
 func (l *locker) maySpeculate(s *step, keys lockKey) bool {
 	st := s.Statement
-	return keys.text != "" && l.reserved == nil && !s.LocksOnly && !s.expectsMiss && l.tx.options == TxOptions{} &&
+	pooled, ok := s.session.driver.(Pooled)
+	return ok && pooled.Replaceable() && len(s.KnownRows().Rows) == 1 && !s.cascades() &&
+		keys.text != "" && l.reserved == nil && !s.LocksOnly && !s.expectsMiss && l.tx.options == TxOptions{} &&
 		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) &&
 		len(st.Calls) == 0 && !s.FiresTriggers() && !l.tx.conn.LeavesState(s.request.SQL) &&
 		time.Now().UnixNano() > l.source.speculations.slot(keys).Load()
@@ -82,7 +85,7 @@ func (l *locker) speculate(ctx context.Context, s *step, keys lockKey, run strat
 	l.noteReservation(keys, reserveErr)
 	switch cause := context.Cause(running); {
 	case errors.Is(cause, rm.ErrDeadlock):
-		l.tx.fail(cause, true) // the driver may have closed the connection
+		l.tx.discard(ctx, cause)
 		return Result{}, cause
 	case err != nil && ctx.Err() != nil:
 		l.tx.fail(err, s.changed)
@@ -97,13 +100,24 @@ func (l *locker) speculate(ctx context.Context, s *step, keys lockKey, run strat
 	return result, err
 }
 
+// discard follows an interrupted statement, for which the driver may have closed the connection. It lets the application
+// roll back and retry as after any other deadlock.
+func (t *Tx) discard(ctx context.Context, cause error) {
+	t.unverify()
+	t.Abandon(cause)
+	if c := t.conn; c.session.driver.(Pooled).Discard(ctx) {
+		c.session.beginDue, c.state.quoteModeKnown, c.state.pathKnown = false, false, false
+		t.inner = textTx(func(string) error { return nil })
+	}
+}
+
 // queueWhileBlocked shows a wait in the database to the coordinator and the pool, which detect deadlocks.
 func (l *locker) queueWhileBlocked(running context.Context, request rm.Reservation) error {
 	if _ = sleep.For(running, blockedAfter); running.Err() != nil {
 		return nil
 	}
 	ctx, p := l.tx.conn.pause(running, request.XID, request.LockKey, false)
-	request.Wait, request.HoldsLocks = max(time.Until(l.deadline), 0), true // it may have locked some of its rows
+	request.Wait, request.HoldsLocks = max(time.Until(l.deadline), 0), true // it may have locked its row
 	return p.end(l.source.Optional.Reserver.ReserveLocks(ctx, request))
 }
 
