@@ -44,6 +44,9 @@ func (s *stored) encode() (string, error) {
 	encoder := json.NewEncoder(&text)
 	encoder.SetEscapeHTML(false)
 	err := encoder.Encode(data)
+	if err == nil && !json.Valid([]byte(text.String())) { // it could be neither called, nor shown without its headers
+		err = errors.New("body is nested too deeply")
+	}
 	return strings.TrimSpace(text.String()), err
 }
 

@@ -47,6 +47,17 @@ func TestValuesInAnswersAreMasked(t *testing.T) {
 	}
 }
 
+func TestABranchThatCouldNotBeReadBackIsRefused(t *testing.T) {
+	allow, err := allowlist.Parse("http://stock/")
+	require.NoError(t, err)
+	const depth = 9999 // the most that a request can have
+	body := strings.Repeat("[", depth) + strings.Repeat("]", depth)
+	var b operator.NewBranch
+	require.NoError(t, json.Unmarshal([]byte(`{"action":"a","compensate":"http://stock/","headers":{"a":"b"},"body":`+body+`}`), &b))
+	_, err = New(allow, nil, nil).Registration("a:1:2", &b)
+	require.ErrorContains(t, err, "nested")
+}
+
 // This is a stored format, and must stay readable.
 func TestOlderNodesFindNoURLInABranchWithHeaders(t *testing.T) {
 	allow, err := allowlist.Parse("http://stock/")
