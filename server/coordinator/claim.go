@@ -9,8 +9,8 @@ import (
 // claim answers an ext.Claim.
 func (c *Coordinator) claim(from Caller, m *protocol.GlobalLockQuery, more ext.Claim, reply Replier) {
 	e := &txn.Register{
-		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: "call:" + m.ResourceID, ClientID: from.ClientID,
-		RequestKey: "call:" + more.RequestKey, ApplicationData: more.Delivery,
+		Claim: true, ID: c.ids.next(), Type: protocol.TypeXA, ResourceID: txn.ClaimPrefix + m.ResourceID, ClientID: from.ClientID,
+		RequestKey: txn.ClaimPrefix + more.RequestKey, ApplicationData: more.Delivery,
 	}
 	c.submit(m.XID, e, func(r txn.Reply, err error) {
 		result := &protocol.GlobalLockQueryResult{TxResult: c.head(r, err, protocol.ExceptionLockableCheckFailed)}

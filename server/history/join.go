@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
@@ -64,7 +65,7 @@ func (s *search) eachLoose(ctx context.Context, h *History, f func(*record)) (co
 			switch r.Before = b.ID; {
 			case lastOf(b) < from:
 				return complete
-			case b.Class != loose || !b.Filter.MayHave(r.Term):
+			case b.Class != loose || !b.Filter.MayHave(r.Term) || !overlaps(b, items):
 			case time.Now().After(deadline):
 				return false
 			default:
@@ -76,4 +77,14 @@ func (s *search) eachLoose(ctx context.Context, h *History, f func(*record)) (co
 			return complete && err == nil
 		}
 	}
+}
+
+// overlaps reports whether a block is from the time of one of the transactions, which may be weeks apart.
+func overlaps(b *archive.Block, items []operator.Finished) bool {
+	for i := range items {
+		if f := &items[i]; lastOf(b) >= f.Began.UnixMilli()-maxSkew && b.First <= f.Ended.UnixMilli()+maxLate {
+			return true
+		}
+	}
+	return false
 }

@@ -4,8 +4,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/txn"
 )
 
 func isFailure(k operator.EventKind) bool {
@@ -72,6 +74,7 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
 	a.Events, a.Omitted = events, a.Omitted+omitted
+	markLostBranches(&a.Timeline)
 	return &a.Timeline
 }
 
@@ -98,6 +101,10 @@ func (a *assembly) add(e entry) {
 		a.decided, a.Events = true, append(a.Events, p.event(e))
 	case operator.EventRegistered, operator.EventStarted:
 		p.first = e
+		// Engines leave out successes by default. But the report of a failure can be lost, so this proves no success.
+		if e.kind == operator.EventStarted && e.status == protocol.BranchRegistered {
+			e.detail = "no failure was reported"
+		}
 		a.Events = append(a.Events, p.event(e))
 	case operator.EventRetryFailed:
 		for _, step := range a.branches { // the engine would have reported a resolution that it accepted
@@ -128,6 +135,8 @@ func (a *assembly) addResult(p *progress, e entry) {
 		event.Kind = operator.EventResolved
 	case a.uncertain && e.kind == operator.EventRolledBack: // a committed branch answers the same
 		event.Kind = operator.EventUnknown
+	case e.kind == operator.EventCommitted && e.status == protocol.BranchPhaseOneFailed: // AT only deletes any undo record
+		event.Kind, event.Detail = operator.EventUnknown, "its service reported that the local commit failed"
 	case failureOf[e.kind] != "" && e.at > 0:
 		event.Attempts = p.failures + 1
 	}
@@ -178,6 +187,17 @@ func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
 	}
 }
 
+// markLostBranches corrects the commits of branches that their database had lost, which only a hazard tells.
+func markLostBranches(t *operator.Timeline) {
+	for _, h := range t.Hazards {
+		for i := range t.Events {
+			if e := &t.Events[i]; e.Kind == operator.EventCommitted && txn.ReportsLoss(h.Cause, e.Branch) {
+				e.Kind, e.Attempts = operator.EventUnknown, 0
+			}
+		}
+	}
+}
+
 // combine returns the better of two nodes' timelines, with the hazards of both: only one node learns of each.
 func combine(a, b *operator.Timeline) *operator.Timeline {
 	if a == nil || b != nil && (a.Incomplete && !b.Incomplete || a.Incomplete == b.Incomplete && len(b.Events) > len(a.Events)) {
@@ -191,5 +211,7 @@ func combine(a, b *operator.Timeline) *operator.Timeline {
 	for _, h := range b.Hazards {
 		addHazard(&both, h)
 	}
+	both.Events = slices.Clone(a.Events)
+	markLostBranches(&both)
 	return &both
 }

@@ -150,6 +150,55 @@ func TestARestoredTransactionClaimsNoRollback(t *testing.T) {
 	require.Equal(t, "registered 1, rollback decided, outcome unknown 1", story(o.do(txn.Rollback{}, undone(1)).timeline()))
 }
 
+// Such a branch of Java gets phase two in case its COMMIT did arrive, and answers the same either way.
+func TestAFailedATBranchIsNotShownAsCommitted(t *testing.T) {
+	o := newBench(t).begin(1, "buy", protocol.TypeAT)
+	o.do(txn.Report{BranchID: 1, Status: protocol.BranchPhaseOneFailed}, txn.Commit{}, confirmed(1))
+	require.Equal(t, "registered 1, commit decided, outcome unknown 1", story(o.timeline()))
+	require.Contains(t, o.timeline().Events[2].Detail, "local commit")
+}
+
+func TestALostBranchIsNotShownAsCommitted(t *testing.T) {
+	o := newBench(t).begin(1, "buy", protocol.TypeXA, protocol.TypeXA).do(txn.Commit{}, confirmed(1), confirmed(2))
+	follower := o.timeline()
+	o.Hazard("shop", txn.Lost{BranchID: 2, ResourceID: "r2"}.Hazard(o.state.XID))
+	const want = "registered 1, registered 2, commit decided, committed 1, outcome unknown 2"
+	require.Equal(t, want, story(o.timeline()))
+	require.Equal(t, want, story(combine(follower, o.timeline())))
+}
+
+func TestAClaimIsNotShownAsABranch(t *testing.T) {
+	o := newBench(t).begin(1, "buy", protocol.TypeTCC)
+	o.do(&txn.Register{Claim: true, ID: 2, Type: protocol.TypeXA, ResourceID: "call:pay", RequestKey: "call:1"}, txn.Rollback{}, undone(1))
+	require.Equal(t, "registered 1, rollback decided, rolled back 1", story(o.timeline()))
+}
+
+func TestAStepWithoutAReportSaysSo(t *testing.T) {
+	o := newBench(t).begin(1, "$Saga_buy", protocol.TypeSaga, protocol.TypeSaga)
+	o.do(txn.Report{BranchID: 2, Status: protocol.BranchPhaseOneFailed}, txn.SagaReport{Status: protocol.StatusCommitted})
+	events := o.timeline().Events
+	require.Equal(t, "no failure was reported", events[0].Detail)
+	require.Empty(t, events[1].Detail)
+}
+
+// Reading the days between them would use up joinTime, and leave the older timeline incomplete.
+func TestTimelinesFarApartSkipTheFragmentsBetween(t *testing.T) {
+	b := newBench(t)
+	const hours = 20
+	for i := range hours + 1 {
+		o := &order{bench: b, now: ago(time.Duration(hours+1-i) * time.Hour)}
+		o.open(int64(i+1), fmt.Sprint("buy", i%hours), protocol.TypeTCC).do(txn.Rollback{}).flush(false)
+		o.do(undone(1)).flush(false)
+	}
+	b.faults.reads = 0
+	items := b.all(operator.HistoryFilter{Name: "buy0"}).Items
+	require.Len(t, items, 2)
+	for _, f := range items {
+		require.Equal(t, "registered 1, rollback decided, rolled back 1", story(f.Timeline))
+	}
+	require.Less(t, b.faults.reads, hours/2)
+}
+
 func TestTimelinesAreBounded(t *testing.T) {
 	b := newBench(t)
 	o := b.begin(1, "buy", protocol.TypeTCC).do(txn.Rollback{})

@@ -94,6 +94,9 @@ func withRemoved(before *storage.State, b *storage.Batch) storage.State {
 }
 
 func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
+	if branch != nil && txn.IsClaim(branch) {
+		return
+	}
 	m.kind, m.branch = kind, branch
 	t.marks = append(t.marks, m)
 }

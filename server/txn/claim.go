@@ -1,5 +1,20 @@
 package txn
 
+import (
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// ClaimPrefix begins the resource and the request key of a claim.
+const ClaimPrefix = "call:"
+
+// IsClaim reports whether a stored branch is a claim.
+func IsClaim(b *storage.Branch) bool {
+	return b.Status == protocol.BranchPhaseOneRDONLY && strings.HasPrefix(b.ResourceID, ClaimPrefix)
+}
+
 // A claim (Register.Claim) is stored as an XA branch that only read. Every store and every release can keep such a
 // branch, and drops it at the decision without a phase-two request. From then on, claims are refused like branches.
 var (

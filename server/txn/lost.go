@@ -2,6 +2,7 @@ package txn
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -15,10 +16,18 @@ type Lost struct {
 
 func (Lost) effect() {}
 
+// lostBranch ends the cause of the hazard. The history stores it, so it must not change.
+const lostBranch = "has lost its branch %d since it acknowledged phase one"
+
+// ReportsLoss reports whether the cause of a hazard is the loss of the branch.
+func ReportsLoss(cause string, branch int64) bool {
+	return strings.HasSuffix(cause, fmt.Sprintf(lostBranch, branch))
+}
+
 // Hazard is the report of the loss.
 func (l Lost) Hazard(xid string) ext.Hazard {
 	return ext.Hazard{Kind: ext.HazardLostBranch, XID: xid, Cause: fmt.Sprintf(
-		"the transaction (business key %q) has committed, but %s has lost its branch %d since it acknowledged phase one",
+		"the transaction (business key %q) has committed, but %s "+lostBranch,
 		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)}
 }
 

@@ -4,6 +4,8 @@
 
 /** @type {Record<string, string>} */
 export const reasons = {
+  "no failure was reported": "未上报失败",
+  "its service reported that the local commit failed": "其服务上报本地提交失败",
   "the rows were changed by others": "这些行被其他写入方修改过",
   " since the global transaction changed them, so it does not overwrite them: ": "（在全局事务修改它们之后），因此回滚不会覆盖它们：",
   "… and further rows": "……以及更多的行",
