@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -21,6 +22,15 @@ var origin = regexp.MustCompile(`^<!-- translated from (\S+) ([0-9a-f]{12}) -->\
 
 // generated is what a test writes into an original. A translation links to it.
 var generated = regexp.MustCompile(`(?s)(<!-- [^\n]*: (?:written|generated) by ).*?(<!-- end of )`)
+
+// outline counts the parts of a page that an abridged translation would lack.
+type outline struct{ headings, codeFences, tableRows int }
+
+func outlineOf(page []byte) outline {
+	page = generated.ReplaceAll(page, nil)
+	count := func(start string) int { return bytes.Count(append([]byte("\n"), page...), []byte("\n"+start)) }
+	return outline{count("#"), count("```"), count("|")}
+}
 
 // A page whose original has changed since it was translated misleads its readers.
 func TestTranslationsAreUpToDate(t *testing.T) {
@@ -35,6 +45,7 @@ func TestTranslationsAreUpToDate(t *testing.T) {
 		require.NotNil(t, mark, "%s must begin with <!-- translated from PAGE 000000000000 -->", page)
 		original, err := os.ReadFile(filepath.Join(root, string(mark[1])))
 		require.NoError(t, err)
+		assert.Equal(t, outlineOf(original), outlineOf(text), "%s must translate all of %s", filepath.Base(page), mark[1])
 		sum := fmt.Sprintf("%x", sha256.Sum256(generated.ReplaceAll(original, []byte("$1$2"))))[:12]
 		switch {
 		case sum == string(mark[2]):
