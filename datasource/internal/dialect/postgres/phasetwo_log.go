@@ -53,7 +53,7 @@ func (undoTable) Where(keys []dialect.UndoKey) (string, []any) {
 		indexed += " AND branch_id = ANY ($2::text::bigint[])"
 	}
 	return indexed + " AND " + customPlan +
-		" AND array_positions($1::text::text[], xid::text) && array_positions($2::text::bigint[], branch_id)", arrays
+		" AND array_positions($1::text::text[], xid::text) && array_positions($2::text::bigint[], branch_id::bigint)", arrays
 }
 
 func (t undoTable) Purge(limit int) string {
