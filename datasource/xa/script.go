@@ -5,7 +5,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -34,63 +33,32 @@ func (r *Resource) checkScripts(ctx context.Context) {
 				"resource", protocol.HideCredentials(r.ID()), "err", err)
 			return driver.ErrBadConn // the session may be in a transaction, and must leave the pool
 		}
-		r.scripts = true
+		r.scripts = conn.(pipeline.Scripter).CanBind(ctx)
 		return nil
 	})
 }
 
-var (
-	// plainText matches a statement in which each question mark is a placeholder, whatever the sql_mode. It has no
-	// division either, whose scale depends on the type that the server gives to a placeholder.
-	plainText = regexp.MustCompile(`^(?:[^'"\x60#/\\]|'[^'?\\]*'|"[^"?\\]*"|\x60[^\x60?]*\x60)*$`)
-	// unlikeLiteral matches a comment, a placeholder that may be in ORDER BY, where a number would name a column, and
-	// expressions in which a placeholder takes the type of the other operands.
-	unlikeLiteral = regexp.MustCompile(`(?is)--|\bBY\b.*\?|\b(CASE|COALESCE|GREATEST|IF|IFNULL|INTERVAL|LEAST|NULLIF)\b`)
-	// plainWords matches a string that needs no conversion of its character set, and cannot pass for a number or a time.
-	// MySQL converts those by other rules in a literal: '0.1' is a DOUBLE there, and an empty string is 0.
-	plainWords = regexp.MustCompile(`^[A-Za-z][ -~]*$`)
-)
-
-// inline returns a write with its arguments in its text, if that means the same as the prepared statement.
-func (s *session) inline(st *statement) (string, bool) {
-	if s.scripter == nil || !st.unprepared {
-		return "", false
+// bind returns a write and its arguments as one text.
+func (s *session) bind(st *statement) (pipeline.Bound, bool) {
+	if s.scripter == nil || !st.unprepared || strings.Contains(st.query, ";") ||
+		!slices.Contains([]string{"INSERT", "UPDATE", "DELETE", "REPLACE"}, sqlparse.Verb(schema.MySQL, st.query)) {
+		return pipeline.Bound{}, false
 	}
-	switch sqlparse.Verb(schema.MySQL, st.query) {
-	case "INSERT", "UPDATE", "DELETE", "REPLACE":
-	default:
-		return "", false
-	}
-	args := make([]any, len(st.args))
-	for i, arg := range st.args {
-		if args[i] = arg.Value; arg.Name != "" || !sameAsLiteral(arg.Value) {
-			return "", false
-		}
-	}
-	text, ok := s.scripter.Inline(st.query, args)
-	return text, ok && !strings.Contains(st.query, ";") &&
-		(len(args) == 0 || plainText.MatchString(st.query) && !unlikeLiteral.MatchString(st.query))
+	return s.scripter.Bind(st.query, st.args)
 }
 
-// sameAsLiteral reports whether an argument has the type and value of its literal. A uint64 would become signed.
-func sameAsLiteral(arg any) bool {
-	switch v := arg.(type) {
-	case nil, int64:
-		return true
-	case string:
-		return plainWords.MatchString(v)
+// execBound runs a write behind XA START, if that is still to be sent. alone runs it in a session that cannot bind it.
+func (t *localTx) execBound(ctx context.Context, st *statement, write pipeline.Bound, alone func() error) (err error) {
+	var start []string
+	if !t.open {
+		start = []string{startStatement(t.branch.name)}
 	}
-	return false
-}
-
-// execInline runs a text from inline, behind XA START if that is still to be sent.
-func (t *localTx) execInline(ctx context.Context, text string) (driver.Result, error) {
-	if t.open {
-		return t.conn.scripter.ExecScript(ctx, text)
+	st.result, err = t.conn.scripter.ExecBound(ctx, start, write)
+	unbound := errors.Is(err, errors.ErrUnsupported)
+	if t.open = t.open || err == nil || unbound; unbound {
+		return alone()
 	}
-	result, err := t.conn.scripter.ExecScript(ctx, startStatement(t.branch.name), text)
-	t.open = err == nil
-	return result, err
+	return err
 }
 
 // confirmStart follows an error of a text that began with XA START. If that is what failed, the application's next

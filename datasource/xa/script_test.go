@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/assert"
@@ -139,7 +140,7 @@ func TestRoundTripsOfPhaseOne(t *testing.T) {
 // Whichever part of the first text fails, the next statement is in the branch or is refused.
 func TestFirstTextFails(t *testing.T) {
 	onWire(t, "0", func(t *testing.T, e *env, w *wire) {
-		for _, fault := range [][]string{{"`account`", "missing"}, {"; UPDATE", " nonsense; UPDATE"}, {"; UPDATE", " # UPDATE"}} {
+		for _, fault := range [][]string{{"`account`", "missing"}, {"; SET @", " nonsense; SET @"}, {"; SET @", " # SET @"}} {
 			w.replace(fault...)
 			tx, x := e.begin()
 			require.Error(t, addOne(tx), fault)
@@ -217,13 +218,19 @@ func TestEveryFirstStatementIsInTheBranch(t *testing.T) {
 }
 
 // A write in a branch has the result that it has without Qiao.
-func TestInlinedWrites(t *testing.T) {
+func TestBoundWrites(t *testing.T) {
+	for _, charset := range []string{"utf8mb4", "latin1"} {
+		t.Run(charset, func(t *testing.T) { compareBoundWrites(t, charset) })
+	}
+}
+
+func compareBoundWrites(t *testing.T, charset string) {
 	onWire(t, "0", func(t *testing.T, e *env, _ *wire) {
 		e.exec(t.Context(), "CREATE TABLE item (id INT AUTO_INCREMENT PRIMARY KEY, price DECIMAL(30, 10), note VARCHAR(50), made DATETIME)")
 		e.exec(t.Context(), "INSERT INTO item VALUES (1, 12345678901234567.89, 'a', NOW()), (2, 3, 'b', NOW())")
 		for _, db := range []*sql.DB{e.db, e.plain} {
 			db.SetMaxOpenConns(1)
-			_, err := db.Exec("SET character_set_connection = latin1") // to which literals are converted
+			_, err := db.Exec("SET character_set_connection = " + charset) // to which literals are converted
 			require.NoError(t, err)
 		}
 		for query, args := range map[string][]any{
@@ -234,6 +241,8 @@ func TestInlinedWrites(t *testing.T) {
 			"UPDATE item SET price = id - ?":                      {uint64(3)},
 			"UPDATE item SET price = price + COALESCE(?, 0)":      {"none"},
 			"DELETE FROM item WHERE made < ?":                     {"2024-02-29T10:00:00Z"},
+			"DELETE FROM item WHERE DATE(made) = ?":               {5},
+			"UPDATE item SET made = ?, price = ?":                 {time.Unix(1, 0), 0.1},
 			"UPDATE item SET price = ? / price":                   {1},
 			"UPDATE item SET note = ?":                            {`'; \`},
 			"UPDATE item SET note = '?'":                          {" IS NULL OR "},
@@ -245,13 +254,16 @@ func TestInlinedWrites(t *testing.T) {
 			outcome := func(tx *sql.Tx) []any {
 				defer tx.Rollback()
 				result, err := tx.Exec(query, args...)
-				if err != nil {
+				const wrongArgumentCount = 1210 // which database/sql reports without a number
+				if wrap.MySQLNumber(err) == wrongArgumentCount {
+					return []any{uint16(0)}
+				} else if err != nil {
 					return []any{wrap.MySQLNumber(err)}
 				}
 				n, _ := result.RowsAffected()
 				id, _ := result.LastInsertId()
 				var rows string
-				require.NoError(t, tx.QueryRow("SELECT GROUP_CONCAT(CONCAT_WS(' ', id, price, note) ORDER BY id) FROM item").Scan(&rows))
+				require.NoError(t, tx.QueryRow("SELECT GROUP_CONCAT(CONCAT_WS(' ', id, price, note, made) ORDER BY id) FROM item").Scan(&rows))
 				return []any{n, id, rows}
 			}
 			plain, err := e.plain.Begin()

@@ -189,11 +189,9 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	if err := t.guard.addTables(ctx, t, st.query); err != nil {
 		return err
 	}
-	if text, ok := s.inline(st); ok {
-		work = func() (err error) {
-			st.result, err = t.execInline(ctx, text)
-			return err
-		}
+	if write, ok := s.bind(st); ok {
+		alone := work
+		work = func() error { return t.execBound(ctx, st, write, alone) }
 	} else if !t.open && ctx.Err() != nil {
 		return ctx.Err() // of this statement only: the branch goes on
 	} else if err := t.start(ctx); err != nil {

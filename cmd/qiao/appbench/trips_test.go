@@ -50,10 +50,10 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 			require.NoError(t, err)
 			o.Modes, err = Select(Modes(&client.Config{Addresses: []string{coordinator}, ApplicationID: "bench"}), []string{"at", "none", "xa"})
 			require.NoError(t, err)
-			o.Modes[1].Only, o.Modes[2].Only = []string{"hot-counter"}, []string{"hot-counter"}
+			o.Modes[1].Only = []string{"hot-counter"}
 			report, err := Run(t.Context(), o)
 			require.NoError(t, err)
-			require.Len(t, report.Results, 4)
+			require.Len(t, report.Results, 5)
 			t.Log("\n" + report.Markdown())
 			for _, r := range report.Results {
 				assert.Empty(t, r.Failures)

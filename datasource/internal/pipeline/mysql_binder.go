@@ -14,6 +14,8 @@ import (
 	"unicode"
 
 	"github.com/go-sql-driver/mysql"
+
+	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
 // argumentFormat is what a DSN says about how the driver sends arguments.
@@ -47,9 +49,18 @@ type binder struct {
 // failIf has the text fail before its statements, by an overflow, if a condition holds. That saves asking for settings,
 // which may also change unseen.
 func (b *binder) failIf(condition string) {
-	if check := "@qiao_check = ~0 + (" + condition + ")"; !slices.Contains(b.assignments, check) {
+	if check := "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"; !slices.Contains(b.assignments, check) {
 		b.assignments = append(b.assignments, check)
 	}
+}
+
+// nearOverflow is a little less than 2^64. The server quotes it in its error, which tells a check from a statement.
+const nearOverflow = "18446744073709551557"
+
+// failedCheck reports whether err comes from failIf.
+func failedCheck(err error) bool {
+	const overflow = 1690
+	return wrap.MySQLNumber(err) == overflow && strings.Contains(err.Error(), nearOverflow)
 }
 
 // add reports whether the statement can be a part of the text. args are its arguments as the driver converts them.
@@ -110,13 +121,17 @@ func (b *binder) variable(value string) string {
 	return name
 }
 
+// script lists all statements of the text.
+func (b *binder) script() (all []string) {
+	if len(b.assignments) > 0 {
+		all = []string{"SET " + strings.Join(b.assignments, ", ")}
+	}
+	return slices.Concat(all, b.prepares, b.statements)
+}
+
 // text puts a statement before all others. It reports whether the result is short enough.
 func (b *binder) text(first string) (string, bool) {
-	head := []string{first}
-	if len(b.assignments) > 0 {
-		head = append(head, "SET "+strings.Join(b.assignments, ", "))
-	}
-	text := strings.Join(slices.Concat(head, b.prepares, b.statements), "\n;") // a statement may end in a comment
+	text := first + "\n;" + strings.Join(b.script(), "\n;") // a statement may end in a comment
 	return text, len(text)+b.argBytes <= maxInlined
 }
 

@@ -3,18 +3,25 @@ package pipeline
 import (
 	"context"
 	"database/sql/driver"
+	"errors"
+	"slices"
 	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Scripter is a connection to MySQL that runs statements without arguments as one text. The server skips those behind
+// Scripter is a connection to MySQL that runs statements as one text. The server skips those behind
 // one that fails, and its error does not say which one that was.
 type Scripter interface {
-	// Inline writes arguments into a statement, if it can.
-	Inline(query string, args []any) (string, bool)
+	// CanBind asks whether the server's PREPARE and user variables are MySQL's own.
+	CanBind(ctx context.Context) bool
+	// Bind turns a single statement and its arguments into a part of a text, if it can.
+	Bind(query string, args []driver.NamedValue) (Bound, bool)
+	// ExecBound runs it behind other statements. With errors.ErrUnsupported, only those have run.
+	ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error)
 	// ExecScript returns the result of the last statement.
 	ExecScript(ctx context.Context, statements ...string) (driver.Result, error)
 	// QueryScript returns the first row of the last statement, which must be the only query.
@@ -23,8 +30,54 @@ type Scripter interface {
 
 var _ Scripter = scriptConn{}
 
+// Bound is a statement with those that bind its arguments.
+type Bound struct {
+	statements []string
+	args       []driver.Value
+}
+
+func (c scriptConn) CanBind(ctx context.Context) bool {
+	row, err := c.QueryScript(ctx, "SELECT CONCAT(VERSION(), @@version_comment) LIMIT 1")
+	return err == nil && !dialect.ImitatesMySQL(dialect.Text(row[0]))
+}
+
+func (c scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) {
+	if len(args) == 0 {
+		return Bound{statements: []string{query}}, len(query) <= maxInlined
+	}
+	// The driver words the errors about arguments, and the SET ahead of the statement would reset ROW_COUNT.
+	if slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return arg.Name != "" }) ||
+		strings.Count(query, "?") != len(args) || strings.Contains(strings.ToUpper(query), "ROW_COUNT") {
+		return Bound{}, false
+	}
+	b := binder{argumentFormat: c.format}
+	added := b.add(Part{Statement: dialect.Statement{SQL: query}}, args)
+	_, fits := b.text("")
+	return Bound{b.script(), b.args}, added && fits
+}
+
+func (c scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
+	result, err := c.execScript(ctx, slices.Concat(before, b.statements), b.args)
+	switch {
+	case errors.Is(err, driver.ErrSkip): // the driver will not interpolate them, and has sent nothing
+		if len(before) > 0 {
+			if _, err := c.ExecScript(ctx, before...); err != nil {
+				return nil, err
+			}
+		}
+		return nil, errors.ErrUnsupported
+	case failedCheck(err):
+		return nil, errors.ErrUnsupported
+	}
+	return result, err
+}
+
 func (c scriptConn) ExecScript(ctx context.Context, statements ...string) (driver.Result, error) {
-	result, err := c.mysqlConn.ExecContext(ctx, strings.Join(statements, "; "), nil)
+	return c.execScript(ctx, statements, nil)
+}
+
+func (c scriptConn) execScript(ctx context.Context, statements []string, args []driver.Value) (driver.Result, error) {
+	result, err := c.mysqlConn.ExecContext(ctx, strings.Join(statements, "; "), wrap.Ordinals(args))
 	if err != nil {
 		return nil, err
 	}

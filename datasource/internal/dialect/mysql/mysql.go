@@ -53,10 +53,6 @@ func (*Dialect) ResourceIDForm() string               { return "jdbc:mysql://hos
 // insertReturns matches MariaDB from 10.5 on.
 var insertReturns = regexp.MustCompile(`^(5\.5\.5-)?(10\.([5-9]|\d\d)|1[1-9]|[2-9]\d)\..*MariaDB`)
 
-// otherProduct matches servers with their own ROW_COUNT and PREPARE, and a proxy that stops sharing a connection once it has
-// seen a user variable.
-var otherProduct = regexp.MustCompile(`(?i)OceanBase|seekdb|TiDB|Vitess|ShardingSphere|ProxySQL`)
-
 func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string) (string, error) {
 	d.probeIsolation(ctx, s)
 	d.probeSync(ctx, s)
@@ -79,7 +75,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
 	d.caps.XA = galera != "1"
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1") // the spelling that proxies answer themselves
-	d.caps.OneTrip = d.caps.Pipelining && !otherProduct.MatchString(product+dialect.Text(rows[0][2]))
+	d.caps.OneTrip = d.caps.Pipelining && !dialect.ImitatesMySQL(product+dialect.Text(rows[0][2]))
 	// MySQL 9.6.0 runs cascades above InnoDB, and can crash in one after such a read of the referring table.
 	d.caps.UnionLookups = native != "0"
 	d.caps.CountsCascades = native == "0"
