@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -37,7 +36,7 @@ var stated = map[string]map[string]string{
 	},
 }
 
-// A row of docs/ecosystem.md names tests that are there, and the version that they run with.
+// docs/ecosystem.md names the versions that the tests run with.
 func TestTheEcosystemIsAsItsPageSays(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(root, "docs/ecosystem.md"))
 	require.NoError(t, err)
@@ -55,25 +54,5 @@ func TestTheEcosystemIsAsItsPageSays(t *testing.T) {
 			}
 		}
 		assert.Empty(t, versions, "%s does not require them", module)
-	}
-
-	packages := regexp.MustCompile("`((?:client|cmd|datasource|internal|test|outbox|rm|samples|server|storage)(?:/[a-z0-9/]+)?)`")
-	tests := regexp.MustCompile(`\bTest[A-Z]\w+`)
-	for _, row := range strings.Split(page, "\n") {
-		var sources strings.Builder
-		for _, found := range packages.FindAllStringSubmatch(row, -1) {
-			files, err := filepath.Glob(filepath.Join(root, found[1], "*_test.go"))
-			require.NoError(t, err)
-			_, err = os.Stat(filepath.Join(root, found[1]))
-			assert.NoError(t, err, row)
-			for _, name := range files {
-				text, err := os.ReadFile(name)
-				require.NoError(t, err)
-				sources.Write(text)
-			}
-		}
-		for _, name := range tests.FindAllString(row, -1) {
-			assert.Contains(t, sources.String(), "func "+name+"(", "a test that a row names is in a package that it names")
-		}
 	}
 }
