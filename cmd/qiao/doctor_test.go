@@ -28,7 +28,7 @@ func TestDoctorRefusesADatabaseThatItCannotOpen(t *testing.T) {
 	require.ErrorContains(t, err, "name a database that exists")
 	require.NoFileExists(t, file)
 
-	for _, args := range [][]string{{"doctor", "--driver", "mysql"}, {"saga", "tables"}} {
+	for _, args := range [][]string{{"doctor", "--driver", "mysql"}, {"saga", "tables", "--driver", "mysql"}} {
 		_, err = command(args[0], append(args[1:], "--dsn", "postgres://u:p@127.0.0.1:1/orders")...)
 		require.ErrorContains(t, err, "add --driver pgx")
 		require.True(t, errors.As(err, new(usageError)), "%v", err)

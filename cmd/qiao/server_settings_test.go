@@ -31,7 +31,7 @@ func TestAServerFollowsItsFile(t *testing.T) {
 		t.Helper()
 		require.Eventually(t, func() bool { return strings.Contains(settings(), what) }, serverPatience, 20*time.Millisecond, what)
 	}
-	write("retry-max: 1 hour\nlog.levl: debug\n")
+	write("retry-max: an hour\nlog.levl: debug\n")
 	eventually("could not start with them: " + file + ":2: retry-max:")
 	write("drain-timeout: 1m\nmax-branches: 7\n")
 	eventually("wait for the next start of this server: drain-timeout\"")

@@ -1,6 +1,10 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
   - package: cmd/qiao
+    tests: [TestAServerFollowsItsFile]
+    output: 'retry-max:'
+    corrects: a duration such as "1 hour" was refused
+  - package: cmd/qiao
     tests: [TestUndoTableRefusesWhatItCannotUse]
     output: 'add --driver pgx'
     corrects: a URL of PostgreSQL was refused without --driver
