@@ -48,12 +48,12 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	}
 	tx, err := c.beginLocal(ctx, x, opts, nil)
 	if err != nil {
-		return nil, err
+		return nil, c.blameContext(ctx, err)
 	}
 	tx.ctxErr = ctx.Err
 	// driver.Tx has no context; database/sql means that of BeginTx.
 	return boundTx{
-		commit:   func() error { return cmp.Or(tx.joined, tx).commit(ctx) },
+		commit:   func() error { return c.blameContext(ctx, cmp.Or(tx.joined, tx).commit(ctx)) },
 		rollback: func() error { return cmp.Or(tx.joined, tx).rollback(ctx) },
 	}, nil
 }
@@ -112,8 +112,17 @@ func (c *conn) inGlobal(ctx context.Context) bool {
 	return wrap.XID(ctx) != "" || c.tx != nil && c.tx.xid != ""
 }
 
+// blameContext is wrap.BlameContext in global transactions. Outside of them, errors stay the driver's own.
+func (c *conn) blameContext(ctx context.Context, err error) error {
+	if err == nil || !c.inGlobal(ctx) {
+		return err
+	}
+	return wrap.BlameContext(ctx, err)
+}
+
 // exec runs a statement, in the global transaction that it belongs to.
-func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (driver.Result, error) {
+func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context) (driver.Result, error)) (_ driver.Result, err error) {
+	defer func() { err = c.blameContext(ctx, err) }()
 	global, err := c.enter(ctx, st)
 	if err != nil {
 		return nil, err
@@ -138,6 +147,7 @@ func (c *conn) exec(ctx context.Context, st *statement, run func(context.Context
 
 // query is exec for queries.
 func (c *conn) query(ctx context.Context, st *statement, run func(context.Context) (driver.Rows, error)) (rows driver.Rows, err error) {
+	defer func() { err = c.blameContext(ctx, err) }()
 	global, err := c.enter(ctx, st)
 	if err != nil {
 		return nil, err
@@ -250,14 +260,15 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) {
 }
 
 // PrepareContext leaves checking the statement to its execution.
-func (c *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
+func (c *conn) PrepareContext(ctx context.Context, query string) (_ driver.Stmt, err error) {
+	defer func() { err = c.blameContext(ctx, err) }()
 	if x := wrap.XID(ctx); x != "" && c.tx != nil && c.tx.joinable { // it may be executed without a context
 		if err := c.tx.join(ctx, x, nil); err != nil {
 			return nil, err
 		}
 	}
 	s := &stmt{conn: c, query: query}
-	err := c.call(ctx, func() (err error) {
+	err = c.call(ctx, func() (err error) {
 		s.inner, err = wrap.Prepare(ctx, c.inner, query)
 		return err
 	})

@@ -123,3 +123,27 @@ func TestCloseOnABlockedDatabase(t *testing.T) {
 		assert.Equal(t, "100 120 100", e.balances())
 	})
 }
+
+// A cancellation that arrives with a statement's answer closes the connection, and only the prepare notices.
+func TestACancelledCallMatchesItsContext(t *testing.T) {
+	type lender interface {
+		Lend(context.Context, func(any) error) error
+	}
+	onMySQL(t, xa.Config{}, func(t *testing.T, e *env) {
+		ctx, x := e.global()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		conn, err := e.db.Conn(ctx)
+		require.NoError(t, err)
+		defer conn.Close()
+		err = conn.Raw(func(c any) error {
+			return c.(lender).Lend(ctx, func(inner any) error {
+				cancel()
+				return inner.(driver.Conn).Close()
+			})
+		})
+		require.ErrorIs(t, err, context.Canceled)
+		require.NotErrorIs(t, err, driver.ErrBadConn, "database/sql would repeat the call")
+		require.Empty(t, e.inDoubt(x))
+	})
+}

@@ -399,7 +399,8 @@ func (d *mysqlDatabase) explain(err error) error {
 			Remedy: "run it outside of the global transaction",
 		}, err)
 	case mysqlLockTimeout:
-		return fmt.Errorf("%w (an XA branch keeps its rows until its global transaction ends: change a row in one local transaction only)", err)
+		return fmt.Errorf("%w (the holder may be a prepared XA branch, which keeps its locks until phase two even if its service has died: "+
+			"see `qiao tx list`; if it belongs to this global transaction, change a row in one local transaction only)", err)
 	}
 	return err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"testing"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/stretchr/testify/require"
 )
 
@@ -15,4 +16,12 @@ func (shortAnswers) query(context.Context, string) ([][]any, error) { return [][
 func TestProxiesThatAnswerForMySQLAreRefused(t *testing.T) {
 	_, err := new(mysqlDatabase).locate(t.Context(), shortAnswers{})
 	require.ErrorContains(t, err, "connect to the database itself")
+}
+
+func TestALockTimeoutDoesNotAssumeASelfDeadlock(t *testing.T) {
+	timeout := &mysql.MySQLError{Number: mysqlLockTimeout}
+	err := new(mysqlDatabase).explain(timeout)
+	require.ErrorIs(t, err, timeout)
+	require.NotErrorIs(t, err, ErrSelfDeadlock)
+	require.ErrorContains(t, err, "qiao tx list")
 }

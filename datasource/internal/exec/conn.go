@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
@@ -65,7 +66,7 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 
 // Execute runs a request in a protected scope.
 func (c *Conn) Execute(ctx context.Context, scope Scope, r Request) (result Result, err error) {
-	defer func() { err = c.advise(ctx, r.SQL, blameContext(ctx, c.markDeadlock(err))) }()
+	defer func() { err = c.advise(ctx, r.SQL, wrap.BlameContext(ctx, c.markDeadlock(err))) }()
 	script, err := c.split(ctx, scope, r)
 	if err != nil {
 		return result, err

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
@@ -66,24 +65,4 @@ func (c *Conn) endsTransaction(query string) bool {
 		return !c.caps.TransactionalDDL && !makesTemporary.MatchString(query) &&
 			(verb == "TRUNCATE" || verb == "LOCK" || slices.Contains(ddlVerbs, verb))
 	}
-}
-
-// interrupted is the error of a connection that the driver has given up because the caller's context ended.
-type interrupted struct{ err, ended error }
-
-// brokenConnection matches what the drivers say then. It goes by the text, since COMMIT hides driver.ErrBadConn.
-var brokenConnection = regexp.MustCompile(`(driver: )?bad connection|invalid connection|conn closed`)
-
-func (i interrupted) Error() string {
-	return brokenConnection.ReplaceAllLiteralString(i.err.Error(), i.ended.Error())
-}
-
-func (i interrupted) Unwrap() []error { return []error{i.err, i.ended} }
-
-// blameContext names the true reason for such an error.
-func blameContext(ctx context.Context, err error) error {
-	if err == nil || ctx.Err() == nil || !brokenConnection.MatchString(err.Error()) {
-		return err
-	}
-	return interrupted{err, ctx.Err()}
 }
