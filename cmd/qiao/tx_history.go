@@ -39,8 +39,22 @@ The conditions apply together. See docs/history.md.`,
 		if err != nil {
 			return err
 		}
+		if !a.asJSON && (f.Key != "" || f.Search != "") {
+			mentionOpen(ctx, a.Client, f, cmd.ErrOrStderr())
+		}
 		return a.print(out, page, func(out io.Writer) { printHistory(out, &page) })
 	})
+}
+
+// mentionOpen points to an open transaction that a search matches. It gives up quickly and silently, because the
+// history must stay readable without a leader.
+func mentionOpen(ctx context.Context, c *operator.Client, f operator.HistoryFilter, out io.Writer) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	open, err := c.Transactions(ctx, operator.Filter{Key: f.Key, Search: f.Search, Name: f.Name, Application: f.Application, Group: f.Group, Limit: 1})
+	if err == nil && len(open.Items) > 0 {
+		fmt.Fprintf(out, "a matching transaction is still open: see `qiao tx show %s`, or `qiao tx list` for all\n", display.Escape(open.Items[0].XID))
+	}
 }
 
 func newExportCommand() *cobra.Command {

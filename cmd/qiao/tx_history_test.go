@@ -146,3 +146,23 @@ func TestHistoryNamesTimeoutsOperatorsAndRestores(t *testing.T) {
 	require.Contains(t, h.run("tx", "resume", undecided, "--reason", "restored"), "Unknown after a restore")
 	require.Regexp(t, `status +Unknown after a restore.*\ncause .*its work stands`, h.run("tx", "show", undecided))
 }
+
+func TestHistoryPointsToOpenTransactions(t *testing.T) {
+	t.Parallel()
+	p := startServerProcess(t, t.TempDir())
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{p.address}, ApplicationID: "shop"})
+	require.NoError(t, err)
+	defer c.Close(context.Background())
+	tx, err := c.TM().Begin(t.Context(), tm.Options{Name: "buy", BusinessKey: "order-4711", Timeout: time.Hour})
+	require.NoError(t, err)
+	hints := func(key string) bool {
+		var stdout, stderr strings.Builder
+		cmd := newRootCommand()
+		cmd.SetArgs([]string{"tx", "history", "--key", key, "--server", p.address})
+		cmd.SetOut(&stdout)
+		cmd.SetErr(&stderr)
+		return cmd.ExecuteContext(t.Context()) == nil && strings.Contains(stderr.String(), tx.XID())
+	}
+	require.Eventually(t, func() bool { return hints("order-4711") }, serverPatience, 100*time.Millisecond)
+	require.False(t, hints("order-4712"))
+}

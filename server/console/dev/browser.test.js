@@ -147,6 +147,34 @@ test("a finished order is explained from its number, and nothing is invented whe
   assert.doesNotMatch(await page.locator("main").innerText(), /unnamed|No service|Timeline|Began|NaN/);
 });
 
+test("a search in the history leads to open transactions, and works without them", async (t) => {
+  const page = await open(t, "#/history?search=4711&status=Committed");
+  await page.getByRole("link", { name: "Show open matches" }).click();
+  await page.waitForURL(/#\/transactions\?search=4711$/);
+  await page.locator("tr", { hasText: "order-4711" }).getByRole("link", { name: away }).click();
+  assert.match(await page.locator(".timeline .trouble").innerText(), /Phase two.*\d\d:\d\d:\d\d GMT/s);
+  await page.route(/api\/v2\/transactions\?/, (route) => route.fulfill({ status: 503, json: { code: "unavailable", message: "no leader" } }));
+  await show(page, "#/history?search=order-900");
+  await page.getByRole("link", { name: "tc:8091:1" }).waitFor();
+  assert.equal(await page.getByText("still open").count(), 0);
+});
+
+test("a failed compensation is shown once, with its error", async (t) => {
+  const page = await open(t, all.history);
+  const events = [
+    { kind: "compensation failed", type: "SAGA", resource: "order@1#charge", attempts: 3 },
+    { kind: "retry failed", detail: "charge could not be undone: bank down", attempts: 1 },
+    { kind: "retry failed", detail: "no connected client", attempts: 1 },
+  ];
+  await page.route("**/transactions/*4", async (route) => {
+    const details = /** @type {operator.Details} */ (await (await route.fetch()).json());
+    await route.fulfill({ json: { ...details, timeline: { saga: true, events } } });
+  });
+  await show(page, "#/transactions/tc:8091:4");
+  assert.match(await page.getByRole("row", { name: "Compensation failed" }).innerText(), /bank down\s+3/);
+  assert.match(await page.getByRole("row", { name: "Retry failed" }).innerText(), /no connected client/);
+});
+
 test("a long status leaves the names of transactions readable", async (t) => {
   const page = await open(t, all.overview, { viewport: { width: 1280, height: 900 } });
   await page.route("**/api/v2/transactions", async (route) => {

@@ -106,6 +106,9 @@ export const since = (time) => dated(time, age);
 /** @param {string | undefined} time */
 export const when = (time) => dated(time, relative);
 
+/** @param {string | undefined} time */
+export const dateTime = (time) => dated(time, moment);
+
 /** @param {string} command */
 export const shell = (command) =>
   h("div", { class: "shell" }, h("code", null, command), copyButton(command, t("command")));

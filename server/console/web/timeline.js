@@ -36,6 +36,28 @@ const time = (e) => [
   e.until && h("div", { class: "quiet" }, t("timeline.until", { time: moment(e.until) })),
 ];
 
+/**
+ * A saga's engine tells of a failed compensation twice: in the step's report, and with its error in the answer to the
+ * coordinator's retry. This moves the error to the step. Retries that the step's attempts do not account for stay.
+ * @param {operator.Event[]} events
+ */
+function mergeRetries(events) {
+  /** @type {(operator.Event & { retries?: number })[]} */
+  const rows = [];
+  for (const e of events) {
+    const step = rows.at(-1);
+    const [, name] = (e.kind === "retry failed" && /^(.*?) could not be undone: /.exec(e.detail ?? "")) || [];
+    const retries = (step?.retries ?? 0) + (e.attempts ?? 1);
+    if (name && step?.kind === "compensation failed" && step.resource?.endsWith(`#${name}`) && retries <= (step.attempts ?? 0)) {
+      step.retries = retries;
+      step.detail = [step.detail, e.detail].filter(Boolean).join("\n");
+    } else {
+      rows.push({ ...e });
+    }
+  }
+  return rows;
+}
+
 /** @param {operator.Details | operator.Finished} d */
 export function finishedTimeline({ timeline, status, uncertain }) {
   if (!timeline) return section(t("timeline"), h("p", { class: "quiet" }, t("timeline.none")));
@@ -57,6 +79,6 @@ export function finishedTimeline({ timeline, status, uncertain }) {
       { title: t("timeline.subject"), class: "wide", cell: subject },
       { title: t("timeline.service"), class: "name", cell: (e) => text(e.service) },
       { title: t("timeline.attempts"), class: "number", cell: (e) => e.attempts && number(e.attempts) },
-    ], timeline.events.map((e, place) => ({ ...e, place })), (e) => String(e.place)),
+    ], mergeRetries(timeline.events).map((e, place) => ({ ...e, place })), (e) => String(e.place)),
     timeline.saga && h("p", { key: "saga", class: "quiet" }, undone && `${t("timeline.sagaUndone")} `, t("timeline.saga")));
 }

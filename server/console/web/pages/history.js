@@ -2,7 +2,7 @@
 
 import * as api from "../api.js";
 import { moment, offset } from "../format.js";
-import { empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
+import { dateTime, empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
 import { finishedTimeline } from "../timeline.js";
 import { h } from "../view.js";
 import { named, t, translated } from "../words.js";
@@ -10,8 +10,9 @@ import { named, t, translated } from "../words.js";
 /** @typedef {import("../route.js").Route} Route */
 
 const outcomes = ["Committed", "Rollbacked", "TimeoutRollbacked"];
+const identifying = ["search", "key", "name", "xid"];
 
-/** @type {import("../main.js").Page<operator.History>} */
+/** @type {import("../main.js").Page<operator.History & { open?: string }>} */
 export const history = {
   title: "history",
   filter: (route) =>
@@ -26,9 +27,31 @@ export const history = {
         h("select", { name: "status", value: route.query.status ?? "" },
           h("option", { value: "" }, t("anyStatus")),
           outcomes.map((s) => h("option", { value: s }, `${named("status", s)} (${s})`))))),
-  load: (route) => search(route, { ...route.query, since: instant(route.query.since), until: instant(route.query.until) }),
-  show: (page, { route }) => [results(page), pager(route, page.next)],
+  async load(route) {
+    const query = { ...route.query, since: instant(route.query.since), until: instant(route.query.until) };
+    const [page, open] = await Promise.all([search(route, query), openMatches(route)]);
+    return { ...page, open };
+  },
+  show: (page, { route }) => [
+    page.open && h("p", { key: "open", class: "notice waiting" }, t("history.stillOpen"), " ", h("a", { href: page.open }, t("history.showOpen"))),
+    results(page),
+    pager(route, page.next),
+  ],
 };
+
+/**
+ * The address of the open transactions with the key, name or XID of a search, if there are any. It gives up quickly and
+ * silently, because the history must stay readable without a leader.
+ * @param {Route} route
+ */
+async function openMatches(route) {
+  const filter = Object.entries(route.query).filter(([name, value]) => value && identifying.includes(name));
+  if (filter.length === 0) return undefined;
+  /** @type {Promise<undefined>} */
+  const timeout = new Promise((resolve) => setTimeout(resolve, 2000));
+  const page = await Promise.race([api.transactions(Object.fromEntries(filter)), timeout]).catch(() => undefined);
+  return page?.items.length ? `#/transactions?${new URLSearchParams(filter)}` : undefined;
+}
 
 /**
  * @param {Route} route
@@ -70,7 +93,6 @@ async function search(route, query) {
  */
 export async function finishedMatches(route) {
   const names = Object.keys(route.query);
-  const identifying = ["search", "key", "name", "xid"];
   if (!names.some((n) => identifying.includes(n)) || !names.every((n) => [...identifying, "application", "group"].includes(n))) return () => null;
   try {
     const page = await search(route, route.query);
@@ -83,9 +105,6 @@ export async function finishedMatches(route) {
 
 /** @param {{ status: string, uncertain?: boolean }} tx */
 const outcome = (tx) => (tx.uncertain ? h("span", { class: "status waiting" }, t("history.uncertain")) : status(tx.status));
-
-/** @param {string} at */
-const dateTime = (at) => h("time", { datetime: at }, moment(at));
 
 /**
  * @param {string} began

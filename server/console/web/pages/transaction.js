@@ -2,7 +2,7 @@ import * as api from "../api.js";
 import { confirm, work } from "../dialog.js";
 import { differences, repairButton } from "../differences.js";
 import { number, offset } from "../format.js";
-import { copyButton, empty, facts, nameOf, section, since, status, text, when, xid } from "../parts.js";
+import { copyButton, dateTime, empty, facts, nameOf, section, since, status, text, when, xid } from "../parts.js";
 import { records } from "./audit.js";
 import { finished } from "./history.js";
 import { saga } from "../saga.js";
@@ -62,6 +62,7 @@ const summary = (d) => [
   d.phase === "open" && !d.awaits && h("p", { key: "undecided", class: "quiet" }, text(t("undecided", { application: d.application }))),
   d.reason && h("div", { class: "notice waiting" }, h("b", null, t("why")), h("p", { class: "pre" }, text(translated(d.reason)))),
   facts([
+    [t("history.began"), dateTime(d.began)],
     [t("age"), since(d.began)],
     [t("application"), text(d.application)],
     [t("group"), text(d.group)],
@@ -156,5 +157,6 @@ function timeline(d) {
   return h("ol", { class: "timeline" }, events.map((e) =>
     h("li", { class: `${e.tone ?? "open"}${Date.parse(e.at) > api.now() ? " ahead" : ""}` },
       h("span", { class: "offset" }, `+${offset(Date.parse(e.at) - Date.parse(began))}`),
-      h("div", null, text(e.what), " ", h("span", { class: "quiet" }, when(e.at)), e.more && h("p", { class: "pre" }, text(e.more))))));
+      h("div", null, text(e.what), h("div", { class: "quiet" }, dateTime(e.at), " · ", when(e.at)),
+        e.more && h("p", { class: "pre" }, text(e.more))))));
 }
