@@ -159,7 +159,8 @@ func (e *FailedError) Error() string {
 	case machine.Succeeded:
 		text += "; it was undone"
 	case machine.Failed:
-		text += "; " + cmp.Or(driver.NotUndone(s.States), "it could not be undone") + "; Engine.Compensate tries again"
+		text += "; " + cmp.Or(driver.NotUndone(s.States), "it could not be undone") +
+			"; the coordinator retries automatically (without one, call Engine.Compensate)"
 	}
 	return text
 }
