@@ -48,8 +48,10 @@ By default it uses temporary SQLite files and starts its own coordinator. With
 only in those, and drops them. Progress goes to standard error.
 
 With --delay, proxies on the loopback slow down each round trip to the databases
-and the coordinator. The table then has the round trips that an order waits for
-when it runs alone, those during which it holds its row, and those of the first.
+and the coordinator. SQLite runs in this process and is not delayed. The table
+then counts the round trips that an order waits for when it runs alone, those
+during which it holds its row, and those of the service's first order, which
+also opens connections and reads the schema.
 
 Workloads:`)
 	for _, w := range appbench.Workloads() {

@@ -36,7 +36,7 @@ func (f durationFlag) Set(text string) error {
 		text = d.String()
 	}
 	if f.Value.Set(text) != nil {
-		return errors.New("want a duration with its unit, such as 90s, 1h30m or 7d")
+		return errors.New("want a duration with its unit, such as 5ms, 90s, 1h30m or 7d")
 	}
 	return nil
 }

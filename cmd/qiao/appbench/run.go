@@ -31,7 +31,7 @@ type Options struct {
 	MinOrders int64
 	// Timeout bounds an order, and Settle the wait for phase two after the last one.
 	Timeout, Settle time.Duration
-	// Progress gets a line for each measurement, and more during long ones.
+	// Progress gets a line for each measurement, and more during long ones. It must be safe for concurrent use.
 	Progress io.Writer
 }
 
@@ -40,6 +40,7 @@ func Run(ctx context.Context, o Options) (report Report, err error) {
 	if o.Server.DSN, err = o.Server.behind(o.Network); err != nil {
 		return report, err
 	}
+	defer o.watchInterrupt(ctx)()
 	for _, w := range o.Workloads {
 		var reference float64
 		for _, m := range o.Modes {
@@ -73,6 +74,23 @@ func Run(ctx context.Context, o Options) (report Report, err error) {
 		}
 	}
 	return report, nil
+}
+
+// watchInterrupt drops the network's delay when ctx ends, and says why the run does not stop at once.
+func (o Options) watchInterrupt(ctx context.Context) (stop func()) {
+	done := make(chan struct{})
+	cancel := context.AfterFunc(ctx, func() {
+		defer close(done)
+		if o.Network != nil {
+			o.Network.SetDelay(0)
+		}
+		fmt.Fprintln(o.Progress, "interrupted: waiting for running orders and their phase two, then dropping the benchmark's databases")
+	})
+	return func() {
+		if !cancel() {
+			<-done
+		}
+	}
 }
 
 // onScratch calls work with two new databases that hold the workload's tables, and drops them.

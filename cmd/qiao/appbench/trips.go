@@ -26,7 +26,7 @@ const (
 
 // countTrips runs the first orders of a service.
 func (o Options) countTrips(ctx context.Context, m Mode, placeNext func(context.Context) error) (trips Trips) {
-	defer o.Network.SetDelay(o.Network.SetDelay(countingDelay))
+	delay := o.Network.SetDelay(countingDelay)
 	for i := 0; i < countedOrders && ctx.Err() == nil; i++ {
 		hold := &rowHold{network: o.Network}
 		began := o.Network.Trips()
@@ -43,6 +43,10 @@ func (o Options) countTrips(ctx context.Context, m Mode, placeNext func(context.
 			trips.Order, trips.Holding = ended-began, hold.until-hold.from
 		}
 		_ = sleep.For(ctx, 3*countingDelay) // for phase two
+	}
+	o.Network.SetDelay(delay)
+	if ctx.Err() != nil { // checked last, so that watchInterrupt is never undone
+		o.Network.SetDelay(0)
 	}
 	return trips
 }

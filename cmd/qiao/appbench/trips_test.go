@@ -1,7 +1,9 @@
 package appbench
 
 import (
+	"context"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -62,5 +64,29 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 				assert.Equal(t, want[database.driver][r.Mode], r.Trips, "%s, %s", r.Workload, r.Mode)
 			}
 		})
+	}
+}
+
+func TestAnInterruptDropsTheDelay(t *testing.T) {
+	for _, left := range []int{1, countedOrders + 1} { // while trips are counted, and afterwards
+		ctx, interrupt := context.WithCancel(t.Context())
+		t.Cleanup(interrupt)
+		var progress strings.Builder
+		o := tenOrders(t, Server{"sqlite", t.TempDir()}, "flash-sale")
+		o.Network, o.Progress = netdelay.New(time.Second), &progress
+		t.Cleanup(func() { o.Network.Close() })
+		place := func(context.Context, Order) error {
+			if left--; left == 0 {
+				interrupt()
+			}
+			return assert.AnError
+		}
+		o.Modes = []Mode{{Open: func(context.Context, Setup) (Service, error) {
+			return Service{Place: place, Close: func() error { return nil }}, nil
+		}}}
+		_, err := Run(ctx, o)
+		require.ErrorIs(t, err, context.Canceled)
+		assert.Zero(t, o.Network.SetDelay(0))
+		assert.Contains(t, progress.String(), "phase two")
 	}
 }
