@@ -159,8 +159,7 @@ func (e *FailedError) Error() string {
 	case machine.Succeeded:
 		text += "; it was undone"
 	case machine.Failed:
-		text += "; " + cmp.Or(driver.NotUndone(s.States), "it could not be undone") +
-			"; the coordinator retries automatically (without one, call Engine.Compensate)"
+		text += "; " + cmp.Or(driver.NotUndone(s.States), "it could not be undone") + "; Engine.Compensate tries again"
 	}
 	return text
 }

@@ -58,8 +58,6 @@ differences:
     corrects: SetRollbackOnly reported an effect after the commit had been requested
 
 reworded:
-  saga:
-    Engine.Compensate tries again: "the coordinator retries automatically (without one, call Engine.Compensate)"
   saga/statelang:
     "IntervalSeconds: want a number from 0 to 1e9": 'IntervalSeconds: "1" is a string; want a number from 0 to 1e9, without quotes'
 

@@ -31,8 +31,6 @@ shared:
   internal/inflight: internal/inflight
 
 reworded:
-  saga:
-    Engine.Compensate tries again: "the coordinator retries automatically (without one, call Engine.Compensate)"
   datasource/at:
     "DELETE FROM undo_log%": "DELETE FROM %undo_log%"
 

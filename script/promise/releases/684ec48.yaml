@@ -114,7 +114,7 @@ reworded:
     the code comes to: the code has
     does not come to it: does not reach it
     ask Context.Version before what is new: call Context.Version before the new code
-    "sorry; it could not be undone: Engine.Compensate tries again": "sorry; b could not be undone: it refuses; the coordinator retries automatically (without one, call Engine.Compensate)"
+    "sorry; it could not be undone:": "sorry; b could not be undone: it refuses;"
     Compensate goes on with that: call Compensate to continue
     no signal has come: no signal has arrived
     lead in a circle: form a cycle
