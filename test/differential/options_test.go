@@ -15,7 +15,7 @@ var dsnOptions = []struct {
 	{mySQL, 50, "tinyInt1IsBool=true"},
 	{mySQL, 20, "columnsWithAlias=true"},
 	{mySQL, 40, "time_zone=%27%2B08:00%27 time_zone=%27-03:30%27"},
-	{mySQL, 30, "charset=latin1 charset=utf8 collation=utf8mb4_bin"},
+	{mySQL, 30, "charset=latin1,utf8mb4 charset=utf8 collation=utf8mb4_bin"}, // seekdb lacks latin1, and takes the second
 	{postgres, 70, "bytea_output=escape DateStyle=German DateStyle=SQL,DMY " + // which pgx cannot read in the modes that use text
 		"default_query_exec_mode=exec default_query_exec_mode=simple_protocol default_query_exec_mode=describe_exec"},
 	{postgres, 40, "TimeZone=Asia/Kathmandu TimeZone=America/New_York"},
