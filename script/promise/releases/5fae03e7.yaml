@@ -1,5 +1,9 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
+  - package: rm/tcc/fence/redis
+    tests: [TestAScriptThatCannotBeUndoneIsNotRepeated]
+    output: 'and changed nothing|int64\(3\)'
+    corrects: without RESTORE, a failed script lost the elements that it had popped
   - package: cmd/qiao
     tests: [TestAServerFollowsItsFile]
     output: 'retry-max:'
