@@ -51,7 +51,11 @@ func (c *Client) startReporter(ctx context.Context) {
 // time-out, since the connection to a silent node is closed.
 func (r *reporter) send(ctx context.Context) {
 	for _, h := range r.Unsent.Take() {
-		if l := r.pool.find(takesReports); l != nil {
+		takesIt := takesReports
+		if h.Kind.Warning() {
+			takesIt = takesWarnings
+		}
+		if l := r.pool.find(takesIt); l != nil {
 			head := ext.ReportHazard{Kind: h.Kind, Cause: h.Cause, Count: h.Count}.Head()
 			if _, err := l.conn.Call(ctx, &protocol.GlobalLockQuery{XID: h.XID}, head); err == nil {
 				continue
@@ -76,6 +80,9 @@ func (c *Client) flushHazards(ctx context.Context) {
 }
 
 func takesReports(l *link) bool { return l.can.Has(ext.CanReport) && l.alive() && !l.unresponsive() }
+
+// takesWarnings excludes the nodes that would count a warning as a problem of an unknown kind.
+func takesWarnings(l *link) bool { return takesReports(l) && l.can.Has(ext.CanWarn) }
 
 // affinity implements hazard.Client.Affinity.
 func (p *pool) affinity(xid string) (n int) {

@@ -87,3 +87,12 @@ func TestHazardsAreNotSentToOlderNodes(t *testing.T) {
 		require.EqualValues(t, 1, lines.Load())
 	}
 }
+
+func TestWarningsAreNotSentToNodesThatTakeThemForProblems(t *testing.T) {
+	tc, counted := reportingTC(t, 0)
+	c := open(t, client.Config{}, tc)
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardUndecided, XID: tc.address + ":1"})
+	hazard.Report(t.Context(), lateWriteAt(tc))
+	require.NoError(t, c.Close(t.Context()))
+	require.EqualValues(t, 1, counted.Load())
+}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +15,7 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/failover"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // doctorFlags are the flags of qiao doctor.
@@ -21,6 +23,7 @@ type doctorFlags struct {
 	apiFlags
 	driver, dsn     string
 	trustedTriggers string
+	ignoreHazards   []string
 }
 
 // errUnhealthy ends the command with a failure after it has printed its findings.
@@ -49,10 +52,16 @@ A NOTE is about what may be in order.`,
 	cmd.Flags().StringVar(&d.driver, "driver", "", "of --dsn: "+driverUsage)
 	cmd.Flags().StringVar(&d.dsn, "dsn", "", "a service's `database`, as the service names it")
 	cmd.Flags().StringVar(&d.trustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
+	cmd.Flags().StringSliceVar(&d.ignoreHazards, "ignore-hazards", nil, "the `kinds` of hazard that are only a NOTE, separated by commas, or all")
 	return cmd
 }
 
 func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
+	for _, kind := range d.ignoreHazards {
+		if kind != doctor.AllHazards && !slices.Contains(ext.HazardKinds(), ext.HazardKind(kind)) {
+			return usageError{fmt.Errorf("--ignore-hazards %q: want %s, or some of %v", kind, doctor.AllHazards, ext.HazardKinds())}
+		}
+	}
 	err := d.open(cmd.Flags())
 	if errors.As(err, new(configError)) { // a finding, and no reason to check whatever runs at the default address
 		err = nil
@@ -70,6 +79,7 @@ func (d *doctorFlags) run(cmd *cobra.Command, _ []string) error {
 	return d.report(cmd.OutOrStdout(), doctor.Run(cmd.Context(), doctor.Config{
 		Server: d.chooseServer(cmd.Context()), OwnNode: d.ownNode, Client: d.Client, Connect: d.connect, File: d.config,
 		Driver: d.driver, DSN: d.dsn, TrustedTriggers: d.trustedTriggers, Progress: tableProgress(cmd.ErrOrStderr()),
+		IgnoreHazards: d.ignoreHazards,
 	}))
 }
 

@@ -22,7 +22,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
+func (h *hanging) metricsText() string {
 	h.Helper()
 	c := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
 	answer, err := c.Get("http://" + h.server.address + "/metrics")
@@ -30,7 +30,44 @@ func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
 	defer answer.Body.Close()
 	text, err := io.ReadAll(answer.Body)
 	require.NoError(h, err)
-	require.Contains(h, string(text), fmt.Sprintf("qiao_hazards_total{kind=%q} %d\n", kind, n))
+	return string(text)
+}
+
+func (h *hanging) requireHazards(kind ext.HazardKind, n int) {
+	h.Helper()
+	require.Contains(h, h.metricsText(), fmt.Sprintf("qiao_hazards_total{kind=%q} %d\n", kind, n))
+}
+
+// report sends one hazard from a client of its own.
+func (h *hanging) report(kind ext.HazardKind) {
+	h.Helper()
+	app, err := client.Open(h.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "shop"})
+	require.NoError(h, err)
+	hazard.Report(h.Context(), ext.Hazard{Kind: kind, XID: h.server.address + ":7"})
+	require.NoError(h, app.Close(h.Context()))
+}
+
+func TestAWarningNeitherFailsTheDoctorNorFeedsTheAlert(t *testing.T) {
+	t.Parallel()
+	h := stockOnSQLite(t)
+	h.report(ext.HazardUndecided)
+	require.Contains(t, h.run("doctor"), "NOTE    hazard undecided-answer")
+	metrics := h.metricsText()
+	require.Contains(t, metrics, `qiao_hazard_warnings_total{kind="undecided-answer"} 1`)
+	require.NotContains(t, metrics, `qiao_hazards_total{kind="undecided-answer"}`)
+}
+
+func TestTheDoctorIgnoresHazardsOnRequest(t *testing.T) {
+	t.Parallel()
+	h := stockOnSQLite(t)
+	h.report(ext.HazardOrphan)
+	h.failsWith("there are problems", "doctor")
+	require.Contains(t, h.run("doctor", "--ignore-hazards", "orphan-branch"), "NOTE    hazard orphan-branch")
+	h.report(ext.HazardLateWrite)
+	h.failsWith("there are problems", "doctor", "--ignore-hazards", "orphan-branch")
+	h.run("doctor", "--ignore-hazards", "orphan-branch,late-write")
+	h.run("doctor", "--ignore-hazards", "all")
+	h.failsWith("orphan-branch", "doctor", "--ignore-hazards", "orphans")
 }
 
 func TestHazardsOfAllNodesReachTheDoctor(t *testing.T) {

@@ -33,8 +33,11 @@ type window struct {
 func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
 	if n := l.admit(now, h); n > 0 {
 		message := "hazard: a transaction may not be atomic"
-		if h.Kind == ext.HazardRefused {
+		switch h.Kind {
+		case ext.HazardRefused:
 			message = "hazard: a transaction rolls back because it would not have been atomic"
+		case ext.HazardUndecided:
+			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
 		to.WarnContext(ctx, message,
 			append([]any{"kind", h.Kind, "xid", h.XID, "cause", h.Cause, "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)

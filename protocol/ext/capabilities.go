@@ -26,9 +26,12 @@ const (
 	Extended
 	// Listed means that the peer has sent a list. Otherwise the rest of the set is what an older release may support.
 	Listed
+
+	CanWarn // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
 )
 
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive"}
+// capabilityNames has the name of each bit. Extended and Listed have none.
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings"}
 
 // What this release supports.
 const (
@@ -43,7 +46,7 @@ func (c Capabilities) Has(want Capabilities) bool { return c&want == want }
 func (c Capabilities) String() string {
 	var names []string
 	for i, name := range capabilityNames {
-		if c.Has(1 << i) {
+		if name != "" && c.Has(1<<i) {
 			names = append(names, name)
 		}
 	}
@@ -68,7 +71,7 @@ func parseCapabilities(h Head, unlisted Capabilities) Capabilities {
 		return c | unlisted
 	}
 	for name := range strings.SplitSeq(list, ",") {
-		if i := slices.Index(capabilityNames, name); i >= 0 {
+		if i := slices.Index(capabilityNames, name); name != "" && i >= 0 {
 			c |= 1 << i
 		}
 	}

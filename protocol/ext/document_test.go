@@ -68,7 +68,9 @@ func describeFile(t *testing.T, name string) (text string) {
 			if types.ExprString(spec.Type) == "Capabilities" {
 				text += "\n| Capability | Meaning |\n|---|---|\n"
 				for i, name := range capabilityNames {
-					text += fmt.Sprintf("| `%s` | %s |\n", name, oneLine(d.Specs[i].(*ast.ValueSpec).Comment))
+					if name != "" {
+						text += fmt.Sprintf("| `%s` | %s |\n", name, oneLine(d.Specs[i].(*ast.ValueSpec).Comment))
+					}
 				}
 			}
 		case *ast.TypeSpec:

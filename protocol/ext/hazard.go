@@ -30,6 +30,7 @@ const (
 	HazardAlreadyUndone  HazardKind = "already-undone"
 	HazardTwoNames       HazardKind = "two-names"
 	HazardFailover       HazardKind = "database-failover"
+	HazardUndecided      HazardKind = "undecided-answer"
 	// HazardOther stands for the kinds of later releases.
 	HazardOther HazardKind = "other"
 )
@@ -46,6 +47,7 @@ var remedies = map[HazardKind]string{
 	HazardAlreadyUndone:  "check the row, and let writers outside of global transactions use datasource.WithGlobalLocks",
 	HazardTwoNames:       "give all services of the database the same ResourceID",
 	HazardFailover:       "check the transactions that ended shortly before; use synchronous replication",
+	HazardUndecided:      "if the row's holder rolled back, check what the application did with the statement's answer; if this is frequent, shorten the transactions that hold the row",
 	HazardOther:          "see the log of the application, whose SDK is newer than this server",
 }
 
@@ -61,7 +63,14 @@ func (k HazardKind) WhenRefused() HazardKind {
 }
 
 // Advisory reports whether correct programs with intact data can cause hazards of this kind.
-func (k HazardKind) Advisory() bool { return k == HazardRefused || k == HazardEarlyReply }
+// They do not fail qiao doctor.
+func (k HazardKind) Advisory() bool {
+	return k == HazardRefused || k == HazardEarlyReply || k.Warning()
+}
+
+// Warning reports whether hazards of this kind are advisory and fire no alert either. They have a metric of their own,
+// because deployed copies of the alert QiaoHazard fire for every kind that they do not know.
+func (k HazardKind) Warning() bool { return k == HazardUndecided }
 
 // Remedy says what to do about hazards of this kind.
 func (k HazardKind) Remedy() string { return remedies[k] }

@@ -24,13 +24,22 @@ func (s *Server) newMetrics() *prometheus.Registry {
 	r.MustRegister(s.cfg.Collectors...)
 	if s.cfg.Hazards != nil {
 		for _, kind := range ext.HazardKinds() {
-			r.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-				Name: "qiao_hazards_total", Help: "Signs that a transaction may not be atomic, by kind; qiao doctor gives the latest.",
-				ConstLabels: prometheus.Labels{"kind": string(kind)},
-			}, func() float64 { return float64(s.cfg.Hazards.Total(kind)) }))
+			r.MustRegister(s.hazardCounter(kind))
 		}
 	}
 	return r
+}
+
+func (s *Server) hazardCounter(kind ext.HazardKind) prometheus.Collector {
+	opts := prometheus.CounterOpts{
+		Name: "qiao_hazards_total", Help: "Signs that a transaction may not be atomic, by kind; qiao doctor gives the latest.",
+		ConstLabels: prometheus.Labels{"kind": string(kind)},
+	}
+	if kind.Warning() {
+		opts.Name = "qiao_hazard_warnings_total"
+		opts.Help = "Hazards that correct programs can cause and that fire no alert, by kind; qiao doctor gives the latest."
+	}
+	return prometheus.NewCounterFunc(opts, func() float64 { return float64(s.cfg.Hazards.Total(kind)) })
 }
 
 // buildInfo is always 1; what it tells is in its labels.

@@ -13,9 +13,11 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/internal/inprocess"
 	"github.com/qiao-tx/qiao/server/operator"
 )
@@ -39,7 +41,8 @@ func Start(t testing.TB) (address string) {
 }
 
 // Hazards returns the signs that transactions of the coordinator at address may not be atomic, as qiao doctor shows
-// them. Clients send theirs in the background, and when they close: close them before you assert that there are none.
+// them, except for mere warnings. Clients send theirs in the background, and when they close: close them
+// before you assert that there are none.
 func Hazards(t testing.TB, address string) []operator.Hazards {
 	t.Helper()
 	c := operator.Client{Server: address, HTTP: &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}}
@@ -47,7 +50,7 @@ func Hazards(t testing.TB, address string) []operator.Hazards {
 	if err != nil {
 		t.Errorf("read the coordinator's hazards: %v", err)
 	}
-	return o.Hazards
+	return slices.DeleteFunc(o.Hazards, func(h operator.Hazards) bool { return ext.HazardKind(h.Kind).Warning() })
 }
 
 // Server is a running coordinator.

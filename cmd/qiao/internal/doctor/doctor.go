@@ -38,6 +38,8 @@ type Config struct {
 	Driver, DSN string
 	// TrustedTriggers is the service's datasource.Config.TrustedTriggers.
 	TrustedTriggers string
+	// IgnoreHazards has the kinds of hazard that are no problem, or AllHazards.
+	IgnoreHazards []string
 	// Progress is called before each table of the database. It is optional.
 	Progress func(done, all int)
 }

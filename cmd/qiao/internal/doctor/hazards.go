@@ -2,16 +2,21 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-// checkHazards reports each kind: as a problem while it is active, and otherwise as a note.
+// AllHazards stands for every kind in Config.IgnoreHazards.
+const AllHazards = "all"
+
+// checkHazards reports each kind: as a problem while it is active and not ignored, and otherwise as a note.
 func (d *doctor) checkHazards(all []operator.Hazards) {
 	for _, h := range all {
+		ignored := slices.Contains(d.IgnoreHazards, h.Kind) || slices.Contains(d.IgnoreHazards, AllHazards)
 		d.findings = append(d.findings, Finding{
-			Check: "hazard " + h.Kind, OK: !h.Active, Remedy: h.Remedy, Examples: h.Examples,
+			Check: "hazard " + h.Kind, OK: !h.Active || ignored, Remedy: h.Remedy, Examples: h.Examples,
 			Found: fmt.Sprintf("reports: %d since %s", h.Count, h.Since.Format(time.RFC3339)),
 		})
 	}

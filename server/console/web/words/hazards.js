@@ -13,5 +13,6 @@ export const remedies = {
   "already-undone": "检查该行，并让全局事务之外的写入方使用 datasource.WithGlobalLocks。",
   "two-names": "让该数据库的所有服务使用相同的 ResourceID。",
   "database-failover": "检查切换前不久结束的事务；请使用同步复制。",
+  "undecided-answer": "如果该行的持有者已回滚，请检查应用如何使用了该语句的结果；如果经常出现，请缩短持有该行的事务。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };
