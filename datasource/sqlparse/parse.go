@@ -58,6 +58,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	if err := grammar(src, st); err != nil {
 		return wrapRefused(rules, sql, err)
 	}
+	st.Facts = src.facts(st.Kind)
 	if rules.supportsReturning && st.Conflict == Change { // for one whose values are not known beforehand
 		if wrapped, err := wrap(rules, sql); err == nil && wrapped != nil {
 			st.Wrapped = wrapped.Wrapped

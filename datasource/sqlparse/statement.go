@@ -109,6 +109,7 @@ type Statement struct {
 	Shuffled bool
 	// Calls are the functions that it calls, but for the most frequent ones of the databases.
 	Calls []Call
+	Facts
 
 	// Where, OrderBy and Limit are the clauses of an UPDATE, DELETE or SELECT
 	// … FOR UPDATE, without their keywords, for a query of the row images. They

@@ -80,6 +80,7 @@ func wrap(rules *dialect, sql string) (*Statement, error) {
 	if st.Kind == 0 {
 		return nil, nil
 	}
+	st.Facts = src.facts(st.Kind)
 	return st, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -123,8 +122,7 @@ func (c *Conn) hiddenWrites(ctx context.Context, text string) (notes []string) {
 	}
 	for _, write := range hidden {
 		write.Callers = slices.DeleteFunc(write.Callers, func(caller meta.Caller) bool {
-			named, _ := regexp.MatchString(`(?i)\W`+regexp.QuoteMeta(caller.Name)+`(\W|$)`, text)
-			return caller.Name == "" || !named
+			return !sqlparse.Mentions(c.dialect.ID(), c.state.quoteMode, text, caller.Name)
 		})
 		if len(write.Callers) > 0 {
 			notes = append(notes, write.Hazard().Reason)

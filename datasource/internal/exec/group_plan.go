@@ -35,8 +35,9 @@ func (g *group) plan(ctx context.Context, batch []Request) error {
 // planStep returns nil for a statement that cannot be in any group.
 func (g *group) planStep(ctx context.Context, r Request) (*step, error) {
 	t, c := g.tx, g.tx.conn
-	// Later statements are planned before it runs, so it must not change what they mean.
-	if !IsPlain(c.dialect.ID(), r.SQL) || strings.Contains(r.SQL, "search_path") || c.LeavesState(r.SQL) {
+	// Later statements are planned before it runs, so it must not change what they mean. Their rows are locked before it
+	// runs, so it must take no lock that the program means to have first.
+	if !IsPlain(c.dialect.ID(), r.SQL) || r.Parsed.ChangesSession || slices.ContainsFunc(r.Parsed.Calls, isAdvisoryLock) {
 		return nil, nil
 	}
 	c.watch(r.SQL)
@@ -59,12 +60,14 @@ func (g *group) planStep(ctx context.Context, r Request) (*step, error) {
 	return s, nil
 }
 
+func isAdvisoryLock(call sqlparse.Call) bool { return strings.Contains(call.Name, "advisory") }
+
 // groupable reports whether all queries for the statement's images are known before any of them is answered. Those of
 // a DELETE's cascades are the exception: runCascading shares them.
 func (s *step) groupable() bool {
 	st := s.Statement
 	if s.Strategy == plan.Direct { // it must take no lock that the program means to have before the later rows
-		return st.Kind == sqlparse.Read && !lockClause.MatchString(s.request.SQL) && !strings.Contains(strings.ToLower(s.request.SQL), "advisory")
+		return st.Kind == sqlparse.Read && st.Lock == sqlparse.Lock{} && !st.NestedLock
 	}
 	if len(s.Targets) != 1 || st.Joined != nil || s.FiresTriggers() || s.OneWay() || s.Threshold() {
 		return false
@@ -76,7 +79,7 @@ func (s *step) groupable() bool {
 	switch s.Strategy {
 	case plan.Returning, plan.KeylessReturning, plan.PipelinedImage, plan.ImageReturning:
 		// A subquery may choose other rows after the earlier statements than when the group queues.
-		foreseeable := !strings.Contains(strings.ToUpper(st.Where.SQL), "SELECT") || len(s.KnownRows().Rows) > 0
+		foreseeable := !st.WhereHasSubquery || len(s.KnownRows().Rows) > 0
 		return foreseeable && !slices.ContainsFunc(st.Set, t.Table.IsKey)
 	case plan.UpsertReturning:
 		return st.Conflict == sqlparse.Skip || !t.Table.Partitioned && len(s.Conflicts) > 0 && len(s.Conflicts) <= searchesPerQuery &&

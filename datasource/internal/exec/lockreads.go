@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -105,7 +104,7 @@ func lockRead(ctx context.Context, s *step) (Result, error) {
 	}
 	clause, locksAll := s.readClause(selections)
 	locks := s.journal.source.EmptyLocks
-	if !strings.Contains(strings.ToUpper(clause), "SKIP") {
+	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
 		if err := s.queueForRead(ctx, selections, &locks, locksAll); err != nil {
 			return Result{}, err
 		}
@@ -163,7 +162,7 @@ func (s *step) readClause(selections []*selection) (clause string, locksAll bool
 	simple := len(selections) == 1 && first.Inline && first.Keys.Joined == nil && first.Targets[0].View == nil && !first.Targets[0].Table.Policies
 	locksAll = s.caps.ScanLocks || simple
 	if own := s.Statement.Reads.Lock; own != "" {
-		return " " + own, locksAll && !strings.Contains(strings.ToUpper(own), "KEY") // FOR KEY SHARE admits updates
+		return " " + own, locksAll && s.Statement.Lock.Strength != sqlparse.ForKeyShare // which admits updates
 	}
 	if locksAll {
 		clause = s.dialect.ForUpdate(dialect.LockValues, "")

@@ -43,7 +43,7 @@ func newOneTrip(s *step) (t oneTrip, ok bool) {
 	if t.changer, ok = s.session.pipeline().(pipeline.Changer); !ok || s.request.Stepwise {
 		return t, false
 	}
-	t.plan, ok = s.OneTrip(s.request.SQL)
+	t.plan, ok = s.OneTrip()
 	return t, ok
 }
 

@@ -3,7 +3,6 @@ package exec
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"strings"
 	"time"
 
@@ -41,9 +40,6 @@ func peek(ctx context.Context, s *step, locks *image.Locks) error {
 	return nil
 }
 
-// lockClause finds the locking clauses of subqueries. A match in a string constant only spoils the hint.
-var lockClause = regexp.MustCompile(`(?i)\b(LOCK\s+IN\s+SHARE\s+MODE|FOR\s+(UPDATE|SHARE)(\s+NOWAIT|\s+SKIP\s+LOCKED)?)\b`)
-
 func peekQuery(s *step, t plan.Target, columns []schema.Column) (query dialect.Statement) {
 	st := s.Statement
 	switch {
@@ -63,20 +59,30 @@ func peekQuery(s *step, t plan.Target, columns []schema.Column) (query dialect.S
 		}
 	case len(st.Calls) > 0 || st.Wrapped != nil || st.Kind == sqlparse.Delete && st.Where.SQL == "":
 	case st.Kind == sqlparse.SelectForUpdate && s.caps.ReturnsImages: // its clauses are not parsed, so it runs as it is, without the lock
-		if strings.Count(st.Tail, st.ForUpdateSuffix) == 1 {
+		if !st.NestedLock {
 			list := s.dialect.SelectList(t.Statement.Qualifier(), columns)
-			return dialect.Statement{SQL: st.Head + list + strings.Replace(st.Tail, st.ForUpdateSuffix, " ", 1), Args: s.Args}
+			return dialect.Statement{SQL: s.withoutLocks(st.Head + list + st.Tail), Args: s.Args}
 		}
-	case s.caps.ScanLocks || st.Kind == sqlparse.Update || st.Joined == nil && !strings.Contains(strings.ToUpper(st.Where.SQL), "SELECT"):
+	case s.caps.ScanLocks || st.Kind == sqlparse.Update || st.Joined == nil && !st.WhereHasSubquery:
 		// A failure must not abort the transaction: the query runs outside of it, is its before image, or is simple.
 		return s.Matching(t, columns).Statement
 	}
 	return query
 }
 
+// withoutLocks returns a query without any locking clause, or "" if it cannot be read.
+func (s *step) withoutLocks(query string) string {
+	unlocked, _ := sqlparse.WithoutLocks(s.dialect.ID(), s.tx.conn.state.quoteMode, query)
+	return unlocked
+}
+
 func readUnlocked(ctx context.Context, s *step, query dialect.Statement) (rows [][]any, err error) {
+	unlocked := s.withoutLocks(query.SQL)
+	if unlocked == "" {
+		return nil, nil
+	}
 	if !s.caps.ScanLocks {
-		if lockClause.MatchString(query.SQL) {
+		if unlocked != query.SQL { // without its SKIP LOCKED, a subquery would choose the rows of other workers
 			return nil, nil
 		}
 		return s.session.Query(ctx, query.SQL, query.Args...)
@@ -89,7 +95,7 @@ func readUnlocked(ctx context.Context, s *step, query dialect.Statement) (rows [
 	brief, cancel := context.WithTimeout(ctx, peekWait)
 	defer cancel()
 	err = pool.Do(brief, func(side *sidepool.Session) (err error) { // a transaction would add two round trips
-		rows, err = side.Query(brief, lockClause.ReplaceAllString(query.SQL, ""), query.Args...)
+		rows, err = side.Query(brief, unlocked, query.Args...)
 		return err
 	})
 	if err != nil { // suspends the pool if it lacks sessions

@@ -3,7 +3,6 @@ package exec
 import (
 	"context"
 	"errors"
-	"regexp"
 )
 
 // A before image cannot lock a row that is missing or does not match. Another transaction may insert or restock it just
@@ -53,9 +52,7 @@ func rematch(ctx context.Context, s *step, run strategy) (Result, error) {
 	}
 }
 
-var conjunction = regexp.MustCompile(`(?i)\bAND\b`)
-
 // isConditional reports whether a WHERE that names rows by their keys seems to ask more of them.
 func (s *step) isConditional() bool {
-	return len(conjunction.FindAllStringIndex(s.Statement.Where.SQL, -1)) >= len(s.Targets[0].Table.PrimaryKey)
+	return s.Statement.Conjuncts > len(s.Targets[0].Table.PrimaryKey)
 }

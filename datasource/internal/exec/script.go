@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
@@ -38,7 +37,7 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, err)
 		}
-		if st.Kind == sqlparse.Local && strings.Contains(strings.ToLower(text), "sql_mode") {
+		if st.SetsSQLMode {
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
 		locks, err := c.mustLock(ctx, scope, st)

@@ -52,7 +52,7 @@ func (l *locker) maySpeculate(s *step, keys lockKey) bool {
 	return ok && pooled.Replaceable() && len(s.KnownRows().Rows) == 1 && !s.cascades() &&
 		keys.text != "" && l.reserved == nil && !s.LocksOnly && !s.expectsMiss && l.tx.options == TxOptions{} &&
 		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) &&
-		len(st.Calls) == 0 && !s.FiresTriggers() && !l.tx.conn.LeavesState(s.request.SQL) &&
+		len(st.Calls) == 0 && !s.FiresTriggers() && !st.ChangesSession &&
 		time.Now().UnixNano() > l.source.speculations.slot(keys).Load()
 }
 

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -15,7 +14,8 @@ import (
 
 func (l *locker) startStatement(st *sqlparse.Statement) {
 	l.deadline, l.queues = time.Now().Add(l.source.QueueWait), false
-	if (l.tx.scope.XID != "" || !l.tx.implicit) && l.timedOut == nil && !lockClauseHas(st, "NOWAIT") && !lockClauseHas(st, "SHARE") {
+	noWait := st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
+	if (l.tx.scope.XID != "" || !l.tx.implicit) && l.timedOut == nil && !noWait {
 		supported, bypassed := l.source.Optional.Reservations()
 		l.queues = supported && (!l.tx.implicit || bypassed && !l.reservesLast) // else the registration takes the turn
 	}
@@ -28,10 +28,6 @@ func (l *locker) queuesAs() string {
 	}
 	l.alias = "local-" + rand.Text()
 	return l.alias
-}
-
-func lockClauseHas(st *sqlparse.Statement, word string) bool {
-	return strings.Contains(strings.ToUpper(st.ForUpdateSuffix), word)
 }
 
 // canLetGo reports whether the transaction can roll back, wait without any lock or snapshot, and run again.
@@ -100,7 +96,8 @@ func (l *locker) queue(ctx context.Context, keys lockKey) error {
 // queueBefore gets the turn for the rows of a statement before it locks them. An implicit transaction, and a first
 // statement whose keys are unknown, run at once and reserve their rows afterwards. Others may speculate.
 func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
-	if !l.queues || l.tx.implicit || !s.touchesRows() || !s.caps.RowLocks || lockClauseHas(s.Statement, "SKIP") {
+	skipsLocked := s.Statement.Kind == sqlparse.SelectForUpdate && s.Statement.Lock.Wait == sqlparse.SkipLocked
+	if !l.queues || l.tx.implicit || !s.touchesRows() || !s.caps.RowLocks || skipsLocked {
 		return nil
 	}
 	locks := l.source.EmptyLocks

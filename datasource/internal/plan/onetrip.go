@@ -22,16 +22,16 @@ type OneTrip struct {
 	ZeroGenerates bool
 }
 
-// OneTrip reports whether the statement, whose text is given, can travel with its images. It runs before they are checked,
+// OneTrip reports whether the statement can travel with its images. It runs before they are checked,
 // so it must change few rows, and do nothing that a rollback leaves behind or that sets the last insert ID.
-func (p Plan) OneTrip(text string) (OneTrip, bool) {
+func (p Plan) OneTrip() (OneTrip, bool) {
 	if !p.Dialect.Capabilities().OneTrip || p.Strategy != Images && p.Strategy != InsertByKeys || p.evaluated || p.selected {
 		return OneTrip{}, false
 	}
 	t, st := p.Targets[0], p.Statement
 	if t.View != nil || st.Joined != nil || st.Selected != nil || st.Returns || st.Ignores || st.Conflict != 0 ||
 		len(t.Cascades()) > 0 || len(t.Table.Unproven) > 0 || p.FiresTriggers() || slices.ContainsFunc(st.Calls, mayBeStored) ||
-		strings.Contains(text, ":=") || strings.Contains(strings.ToUpper(text), "LAST_INSERT_ID") {
+		st.ChangesSession || st.UsesInsertID {
 		return OneTrip{}, false
 	}
 	if st.Kind == sqlparse.Insert {
