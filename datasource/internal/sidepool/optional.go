@@ -11,7 +11,8 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// ErrUnavailable means that Try got no session. The caller must do without one.
+// ErrUnavailable means that Try got no session. The caller may do without a hint. For a proof it must use its own
+// connection, assume the worst, or fail.
 var ErrUnavailable = errors.New("no second connection to the database is available")
 
 const (
@@ -48,6 +49,7 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 	for began := time.Now(); ; {
 		select {
 		case s := <-ready:
+			p.wasted.Store(0)
 			outcome <- work(s)
 			select {
 			case err := <-ended:
@@ -64,10 +66,20 @@ func (p *Pool) Try(ctx context.Context, work func(dialect.Session) error) error 
 			return ctx.Err()
 		case <-time.After(min(sessionWait, limit-time.Since(began))):
 		}
-		if len(ready) == 0 && (p.connecting.Load() == 0 || time.Since(began) >= limit) {
-			p.suspend()
+		if waited := time.Since(began); len(ready) == 0 && (p.connecting.Load() == 0 || waited >= limit) {
+			p.noteWait(waited)
 			return ErrUnavailable
 		}
+	}
+}
+
+// noteWait follows a wait that has brought no session. One that the caller's deadline has cut short says little about
+// the server, so those suspend the pool only if they add up without a success in between.
+func (p *Pool) noteWait(waited time.Duration) {
+	overdue := waited >= sessionWait && p.connecting.Load() == 0
+	wasted := time.Duration(p.wasted.Add(int64(waited)))
+	if overdue || wasted >= connectWait {
+		p.suspend()
 	}
 }
 
@@ -86,6 +98,7 @@ func (p *Pool) suspend() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.resumeAt = time.Now().Add(suspension)
+	p.wasted.Store(0)
 	p.SetMaxIdleConns(0)
 }
 

@@ -40,7 +40,9 @@ type Pool struct {
 	close      context.CancelFunc
 
 	connecting atomic.Int32
-	mu         sync.Mutex
+	// wasted is the time.Duration that callers of Try have waited in vain since the last success or suspension.
+	wasted atomic.Int64
+	mu     sync.Mutex
 	// resumeAt is the end of a suspension, or zero.
 	resumeAt time.Time
 }
