@@ -114,3 +114,24 @@ func TestTheOnlySessionOfPgBouncer(t *testing.T) {
 	end(false)
 	assert.Equal(t, 1, admin.number("SELECT COUNT(*) FROM late"))
 }
+
+func TestATriggerThatIsYoungerThanTheSnapshotOfTheOnlySession(t *testing.T) {
+	server := testenv.PostgreSQL(t)
+	admin := withStock(t, "pgx", server, "CREATE TABLE trail (n INT)",
+		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO trail VALUES (1); RETURN NULL; END'",
+		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)") // with its triggers, the next leaves the row in pg_class alone
+	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	ctx, end := s.begin()
+	require.NoError(t, s.autocommit(takeHot)(ctx))
+	tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	require.NoError(t, tx.QueryRow(hotStock).Scan(new(int)))
+	admin.exec(t.Context(), "CREATE TRIGGER noted AFTER INSERT ON stock FOR EACH ROW EXECUTE FUNCTION note()")
+	_, err = tx.Exec(takeHot)
+	require.NoError(t, err, "it does not fire the trigger")
+	_, err = tx.Exec("INSERT INTO stock VALUES (3, 1)")
+	assert.ErrorIs(t, err, datasource.ErrRowsMoved)
+	assert.Error(t, tx.Commit())
+	end(false)
+	assert.Zero(t, admin.number("SELECT COUNT(*) FROM trail"))
+}

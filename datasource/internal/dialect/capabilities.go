@@ -158,9 +158,9 @@ func (w Writes) Plus(n int, other Writes) Writes {
 	return Writes{w.Rows + n*other.Rows, w.Inserted + n*other.Inserted, w.Statements + n*other.Statements}
 }
 
-// TableWriteCounter is a database whose snapshots may hide a foreign key, but which shows what that has changed.
+// TableWriteCounter is a database whose snapshots may hide a foreign key or a trigger, but which shows what these have changed.
 type TableWriteCounter interface {
-	// WrittenTables has, for each table that the transaction has opened for writing, a count of updated and deleted rows.
+	// WrittenTables has, for each table that the transaction has opened for writing, a count of written rows.
 	// It may include those of the session's earlier transactions.
 	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]int64, error)
 }

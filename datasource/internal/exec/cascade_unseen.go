@@ -5,11 +5,12 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// cascadeGuard notices a foreign key that is younger than the transaction's snapshot, when no side connection could
-// look for one. It does so by its effect: the statement writes a table that no known key leads to.
+// cascadeGuard notices a foreign key or trigger that is younger than the transaction's snapshot, when no side connection
+// could look for one. It does so by its effect: the statement writes a table that no known key leads to.
 type cascadeGuard struct {
 	// tables are those that the statement is known to change.
 	tables []*schema.Table
@@ -47,8 +48,23 @@ func (g *cascadeGuard) check(ctx context.Context, c *Conn) error {
 	after, err := c.dialect.(dialect.TableWriteCounter).WrittenTables(ctx, &c.session)
 	for t, rows := range after {
 		if rows != g.before[t] && !known[t.Name] && !known[t.Root] {
-			return rowsMoved(g.tables[0], "a migration has just made it change table %s too; try the transaction again", t.Name)
+			return g.explain(ctx, c, t.Name)
 		}
 	}
 	return err
+}
+
+// explain blames a migration for a write to another table, unless the known schema calls a function that writes.
+func (g *cascadeGuard) explain(ctx context.Context, c *Conn, other string) error {
+	hidden, err := meta.HiddenWrites(ctx, catalog{c}, c.dialect.ID())
+	if err != nil {
+		return err
+	}
+	isKnown := func(caller meta.Caller) bool {
+		return slices.ContainsFunc(g.tables, func(t *schema.Table) bool { return t.Name == caller.Name })
+	}
+	if slices.ContainsFunc(hidden, func(w meta.HiddenWrite) bool { return slices.ContainsFunc(w.Callers, isKnown) }) {
+		return nil
+	}
+	return rowsMoved(g.tables[0], "a migration has just made it change table %s too; try the transaction again", other)
 }

@@ -10,7 +10,8 @@ import (
 // writtenTables uses only functions, which see the present catalogue whatever the snapshot. Without track_counts, the
 // lock stands for a row.
 const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_names[1], root.object_names[2],
-	(pg_stat_get_xact_tuples_updated(l.relation) + pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text
+	(pg_stat_get_xact_tuples_inserted(l.relation) + pg_stat_get_xact_tuples_updated(l.relation) +
+		pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text
 	FROM (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'RowExclusiveLock' OFFSET 0) AS l,
 	pg_identify_object_as_address('pg_catalog.pg_class'::regclass, l.relation, 0) AS t,
 	pg_identify_object_as_address('pg_catalog.pg_class'::regclass, COALESCE(pg_partition_root(l.relation)::oid, l.relation), 0) AS root
