@@ -28,6 +28,10 @@ func upsert(ctx context.Context, s *step) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	phantoms, err := startPhantomCheck(ctx, s, old)
+	if err != nil {
+		return Result{}, err
+	}
 	out, err := s.run(ctx)
 	if err == nil {
 		err = cascade.record(ctx)
@@ -67,7 +71,7 @@ func upsert(ctx context.Context, s *step) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	return out.Result, checkRowsAreNew(ctx, s, old.rows, now.rows)
+	return out.Result, phantoms.finish(ctx, s, old.rows, now.rows)
 }
 
 // checkUpsertCount compares the count with the images. A row that another transaction has inserted between the search

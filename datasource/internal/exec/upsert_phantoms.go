@@ -2,29 +2,90 @@ package exec
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/rm"
 )
 
-// checkRowsAreNew fails an unguarded upsert that has taken another session's row for a new one. MySQL's count can hide
-// that: a replaced row that stays the same counts once, and an unchanged and a changed one count as two new ones.
-func checkRowsAreNew(ctx context.Context, s *step, before, after image.Image) error {
-	if !s.caps.ScanLocks || s.LocksOnly || s.Targets[0].Statement.Conflict == sqlparse.Skip {
+// phantomCheck proves that an unguarded upsert has not taken another session's row for a new one, which a rollback would
+// delete. Without gap locks such a row can appear after the search, and MySQL's count can hide it: a replaced row that
+// stays the same counts once, and an unchanged and a changed one count as two new ones.
+//
+// In either case the session has updated or deleted more rows than the images explain. Triggers and temporary tables have
+// the same effect, so a second connection then decides. Without an answer from it, the statement fails.
+type phantomCheck struct {
+	needed bool
+	// start is what the session had written before the statement, or nil if the server does not say.
+	start *dialect.Writes
+}
+
+// startPhantomCheck must come between the search that has found old and the statement.
+func startPhantomCheck(ctx context.Context, s *step, old conflicts) (phantomCheck, error) {
+	allLocked := len(old.hits) == len(s.Conflicts)
+	if !s.caps.ScanLocks || s.LocksOnly || s.Targets[0].Statement.Conflict == sqlparse.Skip || allLocked {
+		return phantomCheck{}, nil
+	}
+	if level, err := s.phantomLevel(ctx); err != nil || level == "" {
+		return phantomCheck{}, err
+	}
+	start, err := sessionWrites(ctx, s)
+	return phantomCheck{needed: true, start: start}, err
+}
+
+// sessionWrites returns nil if the server refuses to say.
+func sessionWrites(ctx context.Context, s *step) (*dialect.Writes, error) {
+	written, err := s.dialect.(dialect.WriteCounter).Written(ctx, s.session)
+	if s.dialect.Classify(err).Is(dialect.StatementOnly) {
+		return nil, nil
+	}
+	return &written, err
+}
+
+// finish follows the check of the statement's count, and the recording of its images.
+func (c phantomCheck) finish(ctx context.Context, s *step, before, after image.Image) error {
+	if !c.needed {
 		return nil
 	}
 	table := s.Targets[0].Table
-	made, err := without(table, after, before)
-	if err != nil || len(made.Rows) == 0 {
+	d, err := compare(table, before, after)
+	if err != nil || len(d.made.Rows) == 0 {
 		return err
 	}
-	if level, err := s.phantomLevel(ctx); err != nil || level != "READ COMMITTED" {
+	explained := len(d.gone.Rows) + len(d.was.Rows)
+	if s.Targets[0].Statement.Conflict == sqlparse.Replace {
+		explained = len(before.Rows)
+	}
+	end, err := sessionWrites(ctx, s)
+	if err != nil {
 		return err
 	}
-	foreign, err := committedRows(ctx, s, made)
+	if c.start != nil && end != nil {
+		written := end.Plus(-1, *c.start)
+		counts := written.Inserted >= len(d.made.Rows) // a server that imitates MySQL may count nothing
+		if counts && written.Rows-written.Inserted <= explained {
+			return nil
+		}
+	}
+	return checkUncommitted(ctx, s, d.made)
+}
+
+// checkUncommitted fails unless another connection shows that none of the rows is committed.
+func checkUncommitted(ctx context.Context, s *step, made image.Image) error {
+	table := s.Targets[0].Table
+	keys, err := rowread.Keys(table, made)
+	if err != nil {
+		return err
+	}
+	foreign, err := committedRows(ctx, s, keys)
+	if err != nil { // it is not wrapped, since it would pass for an error of the transaction's own connection
+		return fmt.Errorf("%w: %w", rm.ErrLockConflict, rowsMoved(table, "another session may have inserted some of its rows, "+
+			"and a second connection could not tell (%v); try the transaction again, or use REPEATABLE READ", err))
+	}
 	for _, e := range s.journal.entries { // other sessions still see what this transaction has deleted
 		if err == nil && len(foreign.Rows) > 0 && e.Before.Table == table.FullName() {
 			foreign, err = without(table, foreign, e.Before)
@@ -36,15 +97,10 @@ func checkRowsAreNew(ctx context.Context, s *step, before, after image.Image) er
 	return err
 }
 
-// committedRows returns the keys of those of the rows that another connection sees. If none answers in time, it
-// returns none, and the count remains the only check.
-func committedRows(ctx context.Context, s *step, rows image.Image) (found image.Image, err error) {
+// committedRows returns the rows with these keys that another connection sees, with their key columns only.
+func committedRows(ctx context.Context, s *step, keys [][]any) (found image.Image, err error) {
 	d, table := s.dialect, s.Targets[0].Table
-	keys, err := rowread.Keys(table, rows)
-	if err != nil {
-		return found, err
-	}
-	_ = s.tx.conn.source.Side.Try(ctx, func(side dialect.Session) error {
+	err = s.tx.conn.source.Side.Try(ctx, func(side dialect.Session) error {
 		ctx, cancel := context.WithTimeout(ctx, peekWait)
 		defer cancel()
 		for chunk := range slices.Chunk(keys, s.caps.MaxKeys) {
@@ -57,5 +113,5 @@ func committedRows(ctx context.Context, s *step, rows image.Image) (found image.
 		}
 		return nil
 	})
-	return found, nil
+	return found, err
 }

@@ -26,6 +26,8 @@ type Dialect struct {
 	database string
 	// foldsNames means that names of databases and tables are case-insensitive.
 	foldsNames bool
+	// settings are those of AT's own sessions that not every server has.
+	settings string
 	// syncSettings make a session see all that is committed, also at other nodes.
 	syncSettings string
 	// maxPacket is the server's max_allowed_packet.

@@ -16,9 +16,9 @@ func (d *Dialect) SessionSetup(synced bool) string {
 	const setup = "SET character_set_client = utf8mb4, character_set_connection = utf8mb4, character_set_results = utf8mb4, " +
 		"sql_mode = " + strictMode + ", sql_select_limit = 9223372036854775807, sql_safe_updates = 0"
 	if synced {
-		return setup + d.syncSettings
+		return setup + d.settings + d.syncSettings
 	}
-	return setup
+	return setup + d.settings
 }
 
 // probeSync finds the settings of a Galera cluster or a replication group. On a node that is behind, a rollback might
@@ -52,7 +52,8 @@ func (*Dialect) DeleteSome(table *schema.Table, where string, n int64) string {
 }
 
 // probeIsolation chooses READ COMMITTED, under which phase two takes no gap locks, and sees the catalogue as it is now.
-// A gap lock on undo_log would block the commits of phase one. A binary log of statements does not allow that level.
+// A gap lock on undo_log would block the commits of phase one, and a side connection must tell committed rows from others.
+// A binary log of statements does not allow that level.
 func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {
 	if allowed, _ := dialect.QueryText(ctx, s, "SELECT NOT @@log_bin OR @@binlog_format <> 'STATEMENT'"); allowed != "1" {
 		return
@@ -60,7 +61,7 @@ func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {
 	for _, variable := range []string{"transaction_isolation", "tx_isolation"} {
 		setting := "SESSION " + variable + " = 'READ-COMMITTED'"
 		if _, err := s.Exec(ctx, "SET "+setting); err == nil {
-			d.syncSettings += ", " + setting
+			d.settings += ", " + setting
 			return
 		}
 	}
