@@ -6,24 +6,34 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
-// Mode is how a session of MySQL or MariaDB reads quotes, by its sql_mode.
+// Mode is how a session of MySQL or MariaDB reads quotes, by its sql_mode and its character set.
 type Mode uint8
 
 // The bits of a Mode.
 const (
 	ANSIQuotes       Mode = 1 << iota // "orders" is a name
 	PlainBackslashes                  // 'C:\' ends at its second quote
-	modes
 )
 
-// ModeOf reads the variable sql_mode.
+// modes is the number of Modes.
+const modes = (ANSIQuotes | PlainBackslashes | charsetBits) + 1
+
+// SessionMode is an SQL expression for what ModeOf reads.
+const SessionMode = "CONCAT(@@sql_mode, ',', @@character_set_client)"
+
+// DependsOnMode reports whether the quotes of a text may end elsewhere in another Mode.
+func DependsOnMode(sql string) bool { return strings.Contains(sql, `\`) || dependsOnCharset(sql) }
+
+// ModeOf reads the value of SessionMode, or that of sql_mode alone.
 func ModeOf(variable string) (m Mode) {
 	for name := range strings.SplitSeq(variable, ",") {
-		switch strings.ToUpper(name) {
+		switch name := strings.ToUpper(name); name {
 		case "ANSI_QUOTES":
 			m |= ANSIQuotes
 		case "NO_BACKSLASH_ESCAPES":
 			m |= PlainBackslashes
+		default:
+			m |= charsets[name]
 		}
 	}
 	return m

@@ -112,10 +112,13 @@ func (s *scanner) add(kind tokenKind, start int) {
 	s.tokens = append(s.tokens, token{kind: kind, start: start, end: s.at, depth: s.depth})
 }
 
+// advance passes a byte, or both of a double-byte character.
+func (s *scanner) advance() { s.at += s.mode.width(s.sql[s.at:]) }
+
 func (s *scanner) bareWord() error {
 	start := s.at
 	for s.at < len(s.sql) && isWordByte(s.sql[s.at]) {
-		s.at++
+		s.advance()
 	}
 	s.add(tokenWord, start)
 	return nil
@@ -188,13 +191,14 @@ func escaping(closing byte) func(*scanner) error {
 // its token begins at start. A doubled quote stands for itself, and with escapes so does
 // what follows a backslash.
 func (s *scanner) quoted(kind tokenKind, closing byte, start int, escapes bool) error {
-	for s.at++; s.at < len(s.sql); s.at++ {
+	for s.at++; s.at < len(s.sql); {
 		switch c := s.sql[s.at]; {
 		case c == '\\' && escapes:
-			s.at++
+			s.at += 2 // the server takes one byte, even half of a character
 		case c != closing:
+			s.advance()
 		case closing != ']' && s.at+1 < len(s.sql) && s.sql[s.at+1] == closing:
-			s.at++
+			s.at += 2
 		default:
 			s.at++
 			s.add(kind, start)
@@ -218,7 +222,7 @@ func (s *scanner) numberFollowsDot() bool {
 // (0x1f; and in MySQL a name may begin with a digit).
 func (s *scanner) number() {
 	start := s.at
-	for ; s.at < len(s.sql); s.at++ {
+	for ; s.at < len(s.sql); s.advance() {
 		c := s.sql[s.at]
 		previous := s.sql[s.at-min(1, s.at-start)]
 		sign := (c == '+' || c == '-') && (previous == 'e' || previous == 'E') && !isHex(s.sql[start:s.at])

@@ -82,7 +82,7 @@ func (s *Source) text(end int) string {
 		if i >= s.alias.from && i < s.alias.to {
 			continue // the parser does not know it
 		}
-		word := src.text(i)
+		word := src.bytewise(i)
 		if strings.EqualFold(word, "VALUE") && s.calls(i) {
 			word = "VALUES" // the parser does not know MariaDB's function VALUE
 		}

@@ -39,11 +39,7 @@ func Verbs(d schema.Dialect, sql string) ([]string, error) { return VerbsIn(d, 0
 
 // VerbsIn is Verbs for a session of MySQL that is in a mode.
 func VerbsIn(d schema.Dialect, mode Mode, sql string) ([]string, error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return nil, err
-	}
-	s, err := scanAll(rules, sql)
+	s, err := scanScript(d, mode, sql)
 	if err != nil {
 		return nil, err
 	}

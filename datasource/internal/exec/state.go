@@ -91,7 +91,7 @@ func IsPlain(d schema.Dialect, query string) bool {
 
 // readQuoteMode asks the session how it reads quotes, if that makes a difference to a text.
 func (c *Conn) readQuoteMode(ctx context.Context, query string) error {
-	if c.state.quoteModeKnown || !strings.ContainsAny(query, `"\`) {
+	if c.state.quoteModeKnown || !strings.Contains(query, `"`) && !sqlparse.DependsOnMode(query) {
 		return nil
 	}
 	mode, err := c.dialect.QuoteMode(ctx, &c.session)

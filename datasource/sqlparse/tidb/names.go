@@ -10,6 +10,10 @@ import (
 // calls, those of the server included. What stands behind a schema keeps it, with a dot. It
 // fails when the text does not parse, or names what it executes only at the server.
 func (Parser) Names(sql string, mode sqlparse.Mode) (tables, functions []string, err error) {
+	sql, err = sqlparse.Bytewise(mode, sql)
+	if err != nil {
+		return nil, nil, err
+	}
 	node, err := parseText(sql, mode)
 	if err != nil {
 		return nil, nil, err

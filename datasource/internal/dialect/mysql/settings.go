@@ -20,8 +20,11 @@ func sqlMode(ctx context.Context, s dialect.Session) (string, error) {
 }
 
 func (*Dialect) QuoteMode(ctx context.Context, s dialect.Session) (sqlparse.Mode, error) {
-	mode, err := sqlMode(ctx, s)
-	return sqlparse.ModeOf(mode), err
+	mode, err := dialect.QueryText(ctx, s, "SELECT "+sqlparse.SessionMode+" LIMIT 1")
+	if err != nil {
+		return 0, fmt.Errorf("ask for the session's sql_mode and character set: %w", err)
+	}
+	return sqlparse.ModeOf(mode), nil
 }
 
 // SearchPath refuses a session in another database. Phase two would find no undo record, and conclude that the branch

@@ -1,0 +1,142 @@
+package sqlparse
+
+import (
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// This file deals with MySQL's character sets in which the second byte of a character may be ASCII punctuation, such as
+// a backslash or a backtick. All other character sets can be scanned byte by byte.
+
+// Those character sets, as a part of a Mode.
+const (
+	gbk      Mode = 1 << 2 // also gb18030, whose longer characters end in digits
+	big5     Mode = 2 << 2
+	shiftJIS Mode = 3 << 2
+
+	charsetBits = gbk | big5 | shiftJIS
+)
+
+// charsets has them by their names in upper case.
+var charsets = map[string]Mode{"GBK": gbk, "GB18030": gbk, "BIG5": big5, "SJIS": shiftJIS, "CP932": shiftJIS}
+
+// width returns 2 if a text begins with a double-byte character of the mode's character set, and else 1.
+func (m Mode) width(text string) int {
+	if m&charsetBits == 0 || len(text) < 2 {
+		return 1
+	}
+	lead, trail := text[0], text[1]
+	var isLead, isTrail bool
+	switch m & charsetBits {
+	case gbk:
+		isLead = between(lead, 0x81, 0xfe)
+		isTrail = between(trail, 0x80, 0xfe)
+	case big5:
+		isLead = between(lead, 0xa1, 0xf9)
+		isTrail = between(trail, 0xa1, 0xfe)
+	default:
+		isLead = between(lead, 0x81, 0x9f) || between(lead, 0xe0, 0xfc)
+		isTrail = between(trail, 0x80, 0xfc)
+	}
+	if isLead && (isTrail || isASCIITrail(trail)) {
+		return 2
+	}
+	return 1
+}
+
+func between(c, low, high byte) bool { return low <= c && c <= high }
+
+func isASCIITrail(c byte) bool { return between(c, '@', '~') }
+
+// dependsOnCharset reports whether a text has punctuation that may be a part of a character.
+func dependsOnCharset(sql string) bool {
+	for i := 1; i < len(sql); i++ {
+		if sql[i-1] >= utf8.RuneSelf && isASCIITrail(sql[i]) && !isWordByte(sql[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// Bytewise rewrites a text of MySQL so that a parser that knows no double-byte characters finds the same names and values.
+func Bytewise(mode Mode, sql string) (string, error) {
+	if mode&charsetBits == 0 || !dependsOnCharset(sql) {
+		return sql, nil
+	}
+	src, err := scan(mysql[mode], sql)
+	if err != nil {
+		return "", err
+	}
+	return newSource(src).Text(), nil
+}
+
+// bytewise is Bytewise for token i.
+func (s *source) bytewise(i int) string {
+	text := s.text(i)
+	if s.mode&charsetBits == 0 || !dependsOnCharset(text) {
+		return text
+	}
+	if s.tokens[i].kind != tokenString && s.tokens[i].kind != tokenQuoted {
+		return "`" + strings.ReplaceAll(text, "`", "``") + "`"
+	}
+	escapes := s.tokens[i].kind == tokenString && s.backslashEscapes
+	var b strings.Builder
+	for rest := text; rest != ""; {
+		n := s.mode.width(rest)
+		doubled := n == 2 && (rest[1] == text[0] || escapes && rest[1] == '\\')
+		if escapes && rest[0] == '\\' {
+			n = 2
+		}
+		b.WriteString(rest[:n])
+		if doubled {
+			b.WriteByte(rest[1])
+		}
+		rest = rest[n:]
+	}
+	return b.String()
+}
+
+// checkCharsetChanges refuses a text in which a statement changes how the server will cut the rest into tokens.
+func (s *source) checkCharsetChanges() error {
+	begin := 0
+	for i, t := range s.tokens {
+		if !s.punct(i, ';') {
+			continue
+		}
+		if s.changesCharset(span{begin, i}) && dependsOnCharset(s.sql[t.end:]) {
+			return Refuse("a change of the character set before other statements in one text", "run it by itself")
+		}
+		begin = i + 1
+	}
+	return nil
+}
+
+// changesCharset reports whether a statement may set a character set that is scanned in another way.
+func (s *source) changesCharset(statement span) bool {
+	if s.Dialect != schema.MySQL || !s.word(statement.from, "SET") {
+		return false
+	}
+	for i := statement.from; i < statement.to; i++ {
+		name, _ := s.name(i)
+		userVariable := s.punct(i-1, '@') && !s.punct(i-2, '@')
+		if s.tokens[i].depth > 0 || userVariable || !slices.Contains(charsetSettings, strings.ToUpper(name)) || s.punct(i+1, '(') {
+			continue
+		}
+		value := i + 1
+		for s.word(value, "SET") || s.punct(value, ':') || s.punct(value, '=') {
+			value++
+		}
+		charset := strings.ToUpper(strings.Trim(s.text(value), "'\"`"))       // a semicolon follows the statement
+		known := strings.HasPrefix(charset, "UTF8") || charsets[charset] != 0 // the rest may be variables or DEFAULT
+		if !known || charsets[charset] != s.mode&charsetBits {
+			return true
+		}
+	}
+	return false
+}
+
+// charsetSettings are the words by which SET changes the character set of the client.
+var charsetSettings = []string{"NAMES", "CHARSET", "CHARACTER", "CHAR", "CHARACTER_SET_CLIENT"}
