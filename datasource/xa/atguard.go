@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/capability"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/rm"
@@ -140,13 +141,14 @@ func (d *mysqlDatabase) touches(ctx context.Context, s querier, query string) ([
 	if query == rawQuery {
 		return nil, fmt.Errorf("%w: what is done on the driver's own connection may change any table", ErrNotIsolated)
 	}
-	session, err := s.query(ctx, "SELECT DATABASE(), @@sql_mode")
+	session, err := s.query(ctx, "SELECT DATABASE(), "+sqlparse.SessionMode)
 	if err != nil {
 		return nil, fmt.Errorf("%w: ask for the session's database: %w", ErrNotIsolated, err)
 	}
 	database := text(session[0][0])
-	tables, functions, err := sqlparse.MySQL.Names(query, sqlparse.ModeOf(text(session[0][1])))
-	reads := d.reads(query)
+	mode := sqlparse.ModeOf(text(session[0][1]))
+	tables, functions, err := sqlparse.MySQL.Names(query, mode)
+	reads := reads(schema.MySQL, mode, query)
 	if err != nil && !reads {
 		return nil, fmt.Errorf("%w: the tables of the statement are unknown: %w", ErrNotIsolated, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
@@ -15,20 +16,14 @@ var readVerbs = map[string]bool{"SELECT": true, "WITH": true, "TABLE": true, "VA
 
 // reads reports whether a query's text shows no locking. It runs in a read-only transaction, where the database
 // refuses what writes all the same.
-func reads(d schema.Dialect, query string) bool {
+func reads(d schema.Dialect, mode sqlparse.Mode, query string) bool {
 	if !readVerbs[sqlparse.Verb(d, query)] {
 		return false
 	}
-	if strings.Contains(strings.TrimRight(query, "; \t\r\n"), ";") { // it may be several statements
-		modes := []sqlparse.Mode{0}
-		if dependsOnSQLMode(d, query) {
-			modes = append(modes, sqlparse.PlainBackslashes)
-		}
-		for _, mode := range modes {
-			verbs, err := sqlparse.VerbsIn(d, mode, query)
-			if err != nil || slices.ContainsFunc(verbs, func(verb string) bool { return !readVerbs[sqlparse.Verb(d, verb)] }) {
-				return false
-			}
+	if !pipeline.IsSingle(query) {
+		verbs, err := sqlparse.VerbsIn(d, mode, query)
+		if err != nil || slices.ContainsFunc(verbs, func(verb string) bool { return !readVerbs[sqlparse.Verb(d, verb)] }) {
+			return false
 		}
 	}
 	upper := strings.ToUpper(query)
@@ -46,11 +41,6 @@ func reads(d schema.Dialect, query string) bool {
 		}
 	}
 	return true
-}
-
-// dependsOnSQLMode reports whether a text may split into other statements under another sql_mode.
-func dependsOnSQLMode(d schema.Dialect, query string) bool {
-	return d == schema.MySQL && strings.Contains(query, ";") && strings.Contains(query, `\`)
 }
 
 // endsTransaction reports whether a statement that begins with the words of verb ends the transaction that it runs

@@ -170,7 +170,15 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			return nil
 		})
 	default:
-		if c.res.db.reads(st.query) {
+		var reads bool
+		err = c.call(ctx, func() (err error) {
+			reads, err = c.res.db.reads(ctx, c.session, st.query)
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+		if reads {
 			owned, err := c.autocommitRead(ctx, run)
 			if err == nil || !c.res.db.refusedWrite(err) {
 				return owned, err

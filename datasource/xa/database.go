@@ -61,7 +61,7 @@ type database interface {
 	start(ctx context.Context, s querier, n name, opts driver.TxOptions) error
 	prepare(ctx context.Context, s *session, n name, at *sessionID) (preparation, error)
 	// rollback ends a transaction that is not prepared.
-	rollback(ctx context.Context, s querier, n name) error
+	rollback(ctx context.Context, s *session, n name) error
 
 	// finish ends a branch that was prepared by the given session. The error is errNotFound, errFinished, or the
 	// database's.
@@ -94,7 +94,7 @@ type database interface {
 	explain(error) error
 	// reads reports whether the database can be trusted to run a query in a read-only transaction. refusedWrite
 	// recognises its error for one that would write.
-	reads(query string) bool
+	reads(ctx context.Context, s querier, query string) (bool, error)
 	refusedWrite(error) bool
 }
 

@@ -58,7 +58,7 @@ func (t *localTx) record(st *statement) {
 	switch {
 	case sqlparse.Verb(t.conn.res.cfg.Dialect, st.query) == "ROLLBACK": // to a savepoint, which may release locks
 		t.footprints = nil
-	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(t.conn.res.cfg.Dialect, st.query):
+	case len(t.footprints) < maxFootprints && len(st.query) <= maxFootprintText && !reads(t.conn.res.cfg.Dialect, 0, st.query):
 		f := footprintOf(st)
 		if st.result != nil {
 			f.rows, _ = st.result.RowsAffected() // zero proves nothing

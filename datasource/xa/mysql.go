@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
@@ -226,7 +227,10 @@ func preparedOn(at *sessionID, err error) (preparation, error) {
 	return unanswered, err
 }
 
-func (d *mysqlDatabase) rollback(ctx context.Context, s querier, n name) error {
+func (d *mysqlDatabase) rollback(ctx context.Context, s *session, n name) error {
+	if s.scripter != nil {
+		s.scripter.Unbind(ctx)
+	}
 	// It is ended already when PREPARE was refused, or marked for rollback.
 	if err := s.exec(ctx, endStatement(n)); err != nil && wrap.MySQLNumber(err) == 0 {
 		return err
@@ -366,13 +370,9 @@ func (d *mysqlDatabase) checkInBranch(query string) error {
 // checkReadOnly: here the server does not refuse what ends the transaction, as it does in
 // a branch.
 func (d *mysqlDatabase) checkReadOnly(ctx context.Context, s querier, query string) error {
-	var mode sqlparse.Mode
-	if dependsOnSQLMode(schema.MySQL, query) {
-		rows, err := s.query(ctx, "SELECT @@sql_mode")
-		if err != nil {
-			return fmt.Errorf("ask for the session's sql_mode: %w", err)
-		}
-		mode = sqlparse.ModeOf(text(rows[0][0]))
+	mode, err := quoteMode(ctx, s, query)
+	if err != nil {
+		return err
 	}
 	verbs, err := sqlparse.VerbsIn(schema.MySQL, mode, query)
 	if err != nil {
@@ -406,6 +406,26 @@ func (d *mysqlDatabase) explain(err error) error {
 }
 
 // reads: a locking read keeps its locks, so it must be in a branch.
-func (d *mysqlDatabase) reads(query string) bool { return reads(schema.MySQL, query) }
+func (d *mysqlDatabase) reads(ctx context.Context, s querier, query string) (bool, error) {
+	mode, err := quoteMode(ctx, s, query)
+	return err == nil && reads(schema.MySQL, mode, query), err
+}
+
+// quoteMode returns a mode in which a text splits into the same statements as in the session. It asks only if need be.
+func quoteMode(ctx context.Context, s querier, query string) (sqlparse.Mode, error) {
+	if !sqlparse.DependsOnMode(query) {
+		return 0, nil
+	}
+	if pipeline.IsSingle(query) {
+		if _, err := sqlparse.Verbs(schema.MySQL, query); err == nil {
+			return 0, nil
+		}
+	}
+	mode, err := queryValue(ctx, s, "SELECT "+sqlparse.SessionMode+" LIMIT 1")
+	if err != nil {
+		return 0, fmt.Errorf("ask for the session's sql_mode and character set: %w", err)
+	}
+	return sqlparse.ModeOf(mode), nil
+}
 
 func (d *mysqlDatabase) refusedWrite(err error) bool { return wrap.MySQLNumber(err) == mysqlReadOnly }

@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // The names are Java's, byte for byte: XABranchXid in MySQL's form, and
@@ -65,8 +66,11 @@ func TestReads(t *testing.T) {
 		"SELECT format, forum FROM unlocked": true,
 		"SELECT a FROM t FOR UPDATE":         false, "select a from t lock in share mode": false, "SELECT a INTO @x FROM t": false,
 		"SELECT a FROM t WHERE b = 1 for\nshare": false, "UPDATE t SET a = 1": false, "INSERT INTO t VALUES (1) RETURNING a": false, "CALL p()": false, "": false,
-		"SELECT 1; SELECT 2;": true, "SELECT 1; COMMIT; UPDATE t SET a = 1": false, "SELECT ';COMMIT'": true, `SELECT 'a\'; COMMIT; UPDATE t SET a = 1 -- '`: false, `SELECT '\\'; SELECT 1`: true, "SELECT 1; /* ; */": true,
+		"SELECT 1; SELECT 2;": true, "SELECT 1; COMMIT; UPDATE t SET a = 1": false, "SELECT ';COMMIT'": true, `SELECT '\\'; SELECT 1`: true, "SELECT 1; /* ; */": true,
 	} {
-		assert.Equal(t, want, reads(schema.MySQL, query), query)
+		assert.Equal(t, want, reads(schema.MySQL, 0, query), query)
 	}
+	const hidden = `SELECT 'a\'; COMMIT; UPDATE t SET a = 1 -- '`
+	assert.True(t, reads(schema.MySQL, 0, hidden))
+	assert.False(t, reads(schema.MySQL, sqlparse.PlainBackslashes, hidden))
 }

@@ -113,7 +113,7 @@ func (d *postgresDatabase) prepare(ctx context.Context, s *session, n name, _ *s
 	return refused, err
 }
 
-func (d *postgresDatabase) rollback(ctx context.Context, s querier, _ name) error {
+func (d *postgresDatabase) rollback(ctx context.Context, s *session, _ name) error {
 	return s.exec(ctx, "ROLLBACK")
 }
 
@@ -195,8 +195,8 @@ func (d *postgresDatabase) checkReadOnly(_ context.Context, _ querier, query str
 
 func (d *postgresDatabase) explain(err error) error { return err }
 
-func (d *postgresDatabase) reads(query string) bool {
-	return reads(schema.PostgreSQL, query) && !notifies.MatchString(query)
+func (d *postgresDatabase) reads(_ context.Context, _ querier, query string) (bool, error) {
+	return reads(schema.PostgreSQL, 0, query) && !notifies.MatchString(query), nil
 }
 
 func (d *postgresDatabase) refusedWrite(err error) bool {

@@ -132,7 +132,7 @@ func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err erro
 		return fmt.Errorf("before image of table %s: %w", t.Targets[0].Table.Name, wrap.Unanswered(err))
 	case !reached, !usable, answers.Rejected: // it keeps its locks, as on the bare driver
 		return err
-	case answers.Ran && class.Is(dialect.NotCommitted):
+	case answers.Unbound, answers.Ran && class.Is(dialect.NotCommitted):
 		return cmp.Or(t.revert(ctx, err), errStepwise)
 	}
 	// The statement may have run, and the query for its count have failed. If it cannot be reverted, t.changed says so.

@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,19 +19,21 @@ import (
 type scriptConn struct {
 	mysqlConn
 	format argumentFormat
+	// bound is what the session still holds of earlier texts.
+	bound bindings
 }
 
-func (c scriptConn) End(ctx context.Context, statement string) error {
+func (c *scriptConn) End(ctx context.Context, statement string) error {
 	_, err := c.mysqlConn.ExecContext(ctx, statement, nil)
 	return err
 }
 
-func (scriptConn) Accepts(s dialect.Statement) bool {
+func (*scriptConn) Accepts(s dialect.Statement) bool {
 	_, ok := inlined(s.SQL, s.Args)
 	return ok
 }
 
-func (c scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.Statement) (answers [][][]any, err error) {
+func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.Statement) (answers [][][]any, err error) {
 	var texts []string
 	if begin {
 		texts = append(texts, "START TRANSACTION")
@@ -47,7 +50,7 @@ func (c scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.S
 }
 
 // results runs a text that has n queries. After an error it returns the answers that were complete.
-func (c scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int) (answers [][][]any, err error) {
+func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int) (answers [][][]any, err error) {
 	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
 		return nil, err
@@ -83,7 +86,7 @@ const (
 	maxInlined, minPacket = 3 * maxWritten, 1 << 20
 )
 
-func (c scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
+func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
 	args := slices.Clone(last.Args)
 	for i, arg := range args {
 		if b, ok := arg.([]byte); ok && len(b) <= maxWritten {
@@ -102,13 +105,16 @@ func (c scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (er
 }
 
 // Inline lets package sidepool save the round trip in which the driver would prepare a statement.
-func (scriptConn) Inline(query string, args []any) (string, bool) { return inlined(query, args) }
+func (*scriptConn) Inline(query string, args []any) (string, bool) { return inlined(query, args) }
 
 // inlined puts the arguments of a single statement into its text, if that is certain to mean the
 // same in every session: texts that need no escaping, and numbers.
 func inlined(query string, args []any) (string, bool) {
 	if strings.Contains(query, ";") || strings.Count(query, "?") != len(args) {
 		return "", false // a question mark may belong to a text
+	}
+	if hasOddCount(query, args) {
+		return "", false
 	}
 	var b strings.Builder
 	for _, arg := range args {
@@ -127,7 +133,7 @@ func inlined(query string, args []any) (string, bool) {
 		case blob:
 			b.WriteString(v.literal())
 		case string:
-			if strings.ContainsAny(v, "'\\;\x00") || expectsCount(before) {
+			if strings.ContainsAny(v, "'\\;\x00") {
 				return "", false
 			}
 			b.WriteString("'" + v + "'")
@@ -138,9 +144,19 @@ func inlined(query string, args []any) (string, bool) {
 	return b.String() + query, b.Len()+len(query) <= maxInlined
 }
 
-// expectsCount reports whether a text ends where a placeholder takes a string, but a literal must be a number.
-func expectsCount(text string) bool {
-	text = strings.TrimSpace(text)
-	word := text[len(strings.TrimRightFunc(text, unicode.IsLetter)):]
-	return strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
+// hasOddCount reports whether a LIMIT or OFFSET gets an argument that is no integer. Only the binary protocol converts it.
+func hasOddCount(query string, args []any) bool {
+	inCount := false
+	for _, arg := range args {
+		var before string
+		before, query, _ = strings.Cut(query, "?")
+		if before = strings.TrimRight(before, " \t\r\n,0123456789"); before != "" { // else it continues a list, as in LIMIT ?, ?
+			word := before[len(strings.TrimRightFunc(before, unicode.IsLetter)):]
+			inCount = strings.EqualFold(word, "LIMIT") || strings.EqualFold(word, "OFFSET")
+		}
+		if v := reflect.ValueOf(arg); inCount && !v.CanInt() && !v.CanUint() {
+			return true
+		}
+	}
+	return false
 }

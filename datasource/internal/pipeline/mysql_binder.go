@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/go-sql-driver/mysql"
 
@@ -36,21 +35,31 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 // binder joins statements to one text in which each argument means what it would in a statement of its own.
 //
 // A literal does not always mean that: MySQL adds the parameter '0.1' to a DECIMAL exactly, and the literal as a DOUBLE.
-// So the server binds the arguments, by SET, PREPARE and EXECUTE … USING. The next text replaces those variables and
-// statements. Where the driver would interpolate, it does so here too.
+// So the server binds the arguments, by SET, PREPARE and EXECUTE … USING. Where the driver would interpolate, it does so
+// here too.
 type binder struct {
 	argumentFormat
-	assignments, prepares, statements []string
-	// args are left for the driver to interpolate, which takes up to argBytes.
-	args     []driver.Value
-	argBytes int
+	checks, variables, prepares, statements []string
+	// cost estimates the server's work for the variables.
+	cost int
+	// checkArgs and args are left for the driver to interpolate, which takes up to argBytes.
+	checkArgs, args []any
+	argBytes        int
 }
+
+// The cost of binding is counted in bytes of text. At maxCost, the server takes about 0.4 ms longer than with the driver's
+// binding, which is about what the saved round trips are worth.
+const (
+	variableCost, backslashCost = 256, 256
+	maxCost                     = 64 << 10
+)
 
 // failIf has the text fail before its statements, by an overflow, if a condition holds. That saves asking for settings,
 // which may also change unseen.
-func (b *binder) failIf(condition string) {
-	if check := "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"; !slices.Contains(b.assignments, check) {
-		b.assignments = append(b.assignments, check)
+func (b *binder) failIf(condition string, args ...any) {
+	if check := "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"; !slices.Contains(b.checks, check) {
+		b.checks = append(b.checks, check)
+		b.checkArgs = append(b.checkArgs, args...)
 	}
 }
 
@@ -63,42 +72,60 @@ func failedCheck(err error) bool {
 	return wrap.MySQLNumber(err) == overflow && strings.Contains(err.Error(), nearOverflow)
 }
 
-// add reports whether the statement can be a part of the text. args are its arguments as the driver converts them.
-func (b *binder) add(p Part, args []driver.NamedValue) bool {
-	query, values := strings.TrimRight(p.SQL, "; \t\r\n"), make([]any, len(args))
-	for i, arg := range args {
-		values[i] = arg.Value
-	}
+// refusedArguments reports whether EXECUTE has refused to start a statement. It converts less than the binary protocol.
+func refusedArguments(err error) bool {
+	const wrongArguments = 1210
+	return wrap.MySQLNumber(err) == wrongArguments && strings.Contains(err.Error(), "EXECUTE")
+}
+
+// add reports whether the statement can be a part of the text. named are its arguments as the driver converts them.
+func (b *binder) add(p Part, named []driver.NamedValue) bool {
+	query := strings.TrimRight(p.SQL, "; \t\r\n")
+	args := valuesOf(named)
 	if p.Literals {
-		if text, ok := inlined(query, values); ok {
+		if text, ok := inlined(query, args); ok {
 			b.statements = append(b.statements, text)
 			return true
 		}
 	}
 	if b.interpolates && len(args) > 0 {
-		return b.addInterpolated(query, values)
+		return b.addInterpolated(query, args)
 	}
-	return b.addPrepared(query, values)
+	return b.addPrepared(query, args)
+}
+
+func valuesOf(args []driver.NamedValue) []any {
+	values := make([]any, len(args))
+	for i, arg := range args {
+		values[i] = arg.Value
+	}
+	return values
 }
 
 func (b *binder) addInterpolated(query string, args []any) bool {
 	const longestNumberOrTime = 32
-	ascii := isASCII(query)
 	for _, arg := range args {
 		text, _ := textOf(arg)
-		ascii = ascii && isASCII(text)
-		b.args, b.argBytes = append(b.args, arg), b.argBytes+2*len(text)+longestNumberOrTime
+		b.argBytes += 2*len(text) + longestNumberOrTime
 	}
-	if !ascii { // in these, a byte of text can swallow the backslash with which the driver escapes a quote
-		b.failIf("@@character_set_client IN ('big5', 'cp932', 'gb18030', 'gbk', 'sjis')")
+	if condition, possible := misreading(query, args); possible {
+		b.failIf(condition.SQL, condition.Args...)
 	}
+	b.args = append(b.args, args...)
 	b.statements = append(b.statements, query)
 	return IsSingle(query)
 }
 
 func (b *binder) addPrepared(query string, args []any) bool {
+	b.cost += costOf(query)
+	for _, arg := range args {
+		b.cost += costOf(arg)
+	}
+	if b.cost > maxCost || hasOddCount(query, args) {
+		return false
+	}
 	b.failIf("@@character_set_client <> @@character_set_connection") // literals would not keep their bytes
-	name := "qiao_" + strconv.Itoa(len(b.prepares))
+	name := statementName(len(b.prepares))
 	b.prepares = append(b.prepares, "PREPARE "+name+" FROM "+b.variable(quoted(query)))
 	variables := make([]string, len(args))
 	for i, arg := range args {
@@ -115,24 +142,32 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	return true
 }
 
+func costOf(value any) int {
+	text, _ := textOf(value)
+	return variableCost + len(text) + backslashCost*strings.Count(text, `\`)
+}
+
 func (b *binder) variable(value string) string {
-	name := "@qiao_" + strconv.Itoa(len(b.assignments))
-	b.assignments = append(b.assignments, name+" = "+value)
+	name := variableName(len(b.variables))
+	b.variables = append(b.variables, name+" = "+value)
 	return name
 }
 
-// script lists all statements of the text.
-func (b *binder) script() (all []string) {
-	if len(b.assignments) > 0 {
-		all = []string{"SET " + strings.Join(b.assignments, ", ")}
+// bound returns all statements of the text, and reports whether they are short enough.
+func (b *binder) bound() (Bound, bool) {
+	all := Bound{leaves: bindings{len(b.variables), len(b.prepares)}}
+	if assignments := slices.Concat(b.checks, b.variables); len(assignments) > 0 {
+		all.statements = []string{"SET " + strings.Join(assignments, ", ")}
 	}
-	return slices.Concat(all, b.prepares, b.statements)
-}
-
-// text puts a statement before all others. It reports whether the result is short enough.
-func (b *binder) text(first string) (string, bool) {
-	text := first + "\n;" + strings.Join(b.script(), "\n;") // a statement may end in a comment
-	return text, len(text)+b.argBytes <= maxInlined
+	all.statements = slices.Concat(all.statements, b.prepares, b.statements)
+	for i, arg := range slices.Concat(b.checkArgs, b.args) {
+		all.args = append(all.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
+	}
+	size := b.argBytes
+	for _, statement := range all.statements {
+		size += len(statement)
+	}
+	return all, size <= maxInlined
 }
 
 // expression has the value and the type that the driver gives an argument in the binary protocol.
@@ -159,10 +194,7 @@ func (f argumentFormat) expression(arg any) (string, bool) {
 		return "NULL", true
 	}
 	text, ok := textOf(arg)
-	if !ok || len(text) > maxInlined {
-		return "", false
-	}
-	return quoted(text), true
+	return quoted(text), ok
 }
 
 // textOf returns an argument that the driver sends as a string.
@@ -195,8 +227,4 @@ func quoted(text string) string {
 		}
 	}
 	return "CONCAT(" + strings.Join(parts, ",") + ")"
-}
-
-func isASCII(text string) bool {
-	return !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII })
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
@@ -49,11 +50,13 @@ type Answers struct {
 	Before, After [][][]any
 	// Ran means that the statement is known to have succeeded, and Rejected that it is known to have failed.
 	Ran, Rejected bool
+	// Unbound means that the server has refused arguments that it may take from the driver.
+	Unbound bool
 	// Affected is its count of rows. GeneratedKey is the first key of the session's latest INSERT that generated any.
 	Affected, GeneratedKey int64
 }
 
-func (c scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
+func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
 	// The driver drops the counts of a statement that is among queries.
 	summary := Part{dialect.Statement{SQL: "SELECT ROW_COUNT(), LAST_INSERT_ID() LIMIT 1"}, true}
 	b := binder{argumentFormat: c.format}
@@ -70,17 +73,23 @@ func (c scriptConn) Change(ctx context.Context, change Change) (a Answers, err e
 	if change.Begin {
 		first = "START TRANSACTION"
 	}
-	text, ok := b.text(first)
+	bound, ok := b.bound()
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
+	text := strings.Join(slices.Concat([]string{first}, bound.statements, bound.leaves.release()), "\n;") // a statement may end in a comment
 	n := len(change.Before)
-	results, err := c.results(ctx, text, wrap.Ordinals(b.args), n+1+len(change.After))
+	results, err := c.results(ctx, text, bound.args, n+1+len(change.After))
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}
+	if err != nil { // the server has skipped the rest of the text
+		c.bound = c.bound.with(bound.leaves)
+		c.Unbind(ctx)
+	}
 	if a.Before, a.Ran = results[:min(n, len(results))], len(results) > n; !a.Ran || err != nil {
 		a.Rejected = len(results) == n && isAboutData(err)
+		a.Unbound = refusedArguments(err)
 		return a, err
 	}
 	a.After = results[n+1:]
@@ -109,7 +118,7 @@ func (a *Answers) readSummary(rows [][]any) error {
 	return err
 }
 
-func (c scriptConn) Revert(ctx context.Context, change Change) (complete bool, err error) {
+func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, err error) {
 	const incompleteRollback = "1196"
 	rollback := "ROLLBACK TO SAVEPOINT qiao_change"
 	if change.Begin {

@@ -20,28 +20,33 @@ type Scripter interface {
 	CanBind(ctx context.Context) bool
 	// Bind turns a single statement and its arguments into a part of a text, if it can.
 	Bind(query string, args []driver.NamedValue) (Bound, bool)
-	// ExecBound runs it behind other statements. With errors.ErrUnsupported, only those have run.
+	// ExecBound runs it behind other statements. With errors.ErrUnsupported, only those have run. After a success the
+	// arguments stay in the session until the next ExecScript, QueryScript or Unbind, because a statement that removed
+	// them would also reset ROW_COUNT and the warnings.
 	ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error)
 	// ExecScript returns the result of the last statement.
 	ExecScript(ctx context.Context, statements ...string) (driver.Result, error)
 	// QueryScript returns the first row of the last statement, which must be the only query.
 	QueryScript(ctx context.Context, statements ...string) ([]any, error)
+	// Unbind removes the arguments from the session, or else closes it.
+	Unbind(ctx context.Context)
 }
 
-var _ Scripter = scriptConn{}
+var _ Scripter = (*scriptConn)(nil)
 
 // Bound is a statement with those that bind its arguments.
 type Bound struct {
 	statements []string
-	args       []driver.Value
+	args       []driver.NamedValue
+	leaves     bindings
 }
 
-func (c scriptConn) CanBind(ctx context.Context) bool {
+func (c *scriptConn) CanBind(ctx context.Context) bool {
 	row, err := c.QueryScript(ctx, "SELECT CONCAT(VERSION(), @@version_comment) LIMIT 1")
 	return err == nil && !dialect.ImitatesMySQL(dialect.Text(row[0]))
 }
 
-func (c scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) {
+func (c *scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) {
 	if len(args) == 0 {
 		return Bound{statements: []string{query}}, len(query) <= maxInlined
 	}
@@ -51,13 +56,18 @@ func (c scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) {
 		return Bound{}, false
 	}
 	b := binder{argumentFormat: c.format}
-	added := b.add(Part{Statement: dialect.Statement{SQL: query}}, args)
-	_, fits := b.text("")
-	return Bound{b.script(), b.args}, added && fits
+	if !b.add(Part{Statement: dialect.Statement{SQL: query}}, args) {
+		return Bound{}, false
+	}
+	return b.bound()
 }
 
-func (c scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
+func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
+	c.bound = c.bound.with(b.leaves)
 	result, err := c.execScript(ctx, slices.Concat(before, b.statements), b.args)
+	if err != nil {
+		c.Unbind(ctx)
+	}
 	switch {
 	case errors.Is(err, driver.ErrSkip): // the driver will not interpolate them, and has sent nothing
 		if len(before) > 0 {
@@ -66,18 +76,22 @@ func (c scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (dr
 			}
 		}
 		return nil, errors.ErrUnsupported
-	case failedCheck(err):
+	case failedCheck(err), refusedArguments(err):
 		return nil, errors.ErrUnsupported
 	}
 	return result, err
 }
 
-func (c scriptConn) ExecScript(ctx context.Context, statements ...string) (driver.Result, error) {
-	return c.execScript(ctx, statements, nil)
+func (c *scriptConn) ExecScript(ctx context.Context, statements ...string) (driver.Result, error) {
+	result, err := c.execScript(ctx, append(c.bound.release(), statements...), nil)
+	if err == nil {
+		c.bound = bindings{}
+	}
+	return result, err
 }
 
-func (c scriptConn) execScript(ctx context.Context, statements []string, args []driver.Value) (driver.Result, error) {
-	result, err := c.mysqlConn.ExecContext(ctx, strings.Join(statements, "; "), wrap.Ordinals(args))
+func (c *scriptConn) execScript(ctx context.Context, statements []string, args []driver.NamedValue) (driver.Result, error) {
+	result, err := c.mysqlConn.ExecContext(ctx, strings.Join(statements, "; "), args)
 	if err != nil {
 		return nil, err
 	}
@@ -97,11 +111,12 @@ type resultFrom struct {
 func (r resultFrom) AllRowsAffected() []int64  { return r.Result.AllRowsAffected()[r.first:] }
 func (r resultFrom) AllLastInsertIds() []int64 { return r.Result.AllLastInsertIds()[r.first:] }
 
-func (c scriptConn) QueryScript(ctx context.Context, statements ...string) ([]any, error) {
-	rows, err := c.mysqlConn.QueryContext(ctx, strings.Join(statements, "; "), nil)
+func (c *scriptConn) QueryScript(ctx context.Context, statements ...string) ([]any, error) {
+	rows, err := c.mysqlConn.QueryContext(ctx, strings.Join(append(c.bound.release(), statements...), "; "), nil)
 	if err != nil {
 		return nil, err
 	}
+	c.bound = bindings{}
 	all, err := wrap.ReadAll(rows)
 	if err != nil {
 		return nil, err
