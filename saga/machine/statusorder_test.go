@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,8 +27,9 @@ func statusOfRun(t *testing.T, s *state, r Row) Status {
 }
 
 func TestStatusInEveryOrder(t *testing.T) {
+	const noMoney, anyError = `"$Exception{NoMoney}": "FA"`, `"$Exception{java.lang.Throwable}": "UN"`
 	for _, success := range []string{"true", "$.true", "1 == 1", "#root != false"} {
-		rules := []string{`"#root == false": "FA"`, `"$Exception{NoMoney}": "FA"`, `"$Exception{java.lang.Throwable}": "UN"`, `"` + success + `": "SU"`}
+		rules := []string{`"#root == false": "FA"`, noMoney, anyError, `"` + success + `": "SU"`}
 		var permute func(from int)
 		permute = func(from int) {
 			for i := from; i < len(rules); i++ {
@@ -38,7 +40,11 @@ func TestStatusInEveryOrder(t *testing.T) {
 			s := stateWithStatus(t, rules...)
 			require.Equal(t, Succeeded, statusOfRun(t, s, Row{Output: true}), rules)
 			require.Equal(t, Failed, statusOfRun(t, s, Row{Output: false}), rules)
-			require.Equal(t, Failed, statusOfRun(t, s, Row{Failure: &Failure{Class: "NoMoney"}}), rules)
+			declined := Failed
+			if slices.Index(rules, anyError) < slices.Index(rules, noMoney) {
+				declined = Unknown
+			}
+			require.Equal(t, declined, statusOfRun(t, s, Row{Failure: &Failure{Class: "NoMoney"}}), rules)
 			require.Equal(t, Unknown, statusOfRun(t, s, Row{Failure: &Failure{Class: "Timeout"}}), rules)
 		}
 		permute(0)
@@ -55,6 +61,22 @@ func TestStatusKeepsAnOrderThatMayBeMeant(t *testing.T) {
 		assert.Equal(t, want, statusOfRun(t, stateWithStatus(t, rules), Row{Failure: failure}), rules)
 	}
 	assert.Equal(t, Succeeded, statusOfRun(t, stateWithStatus(t, `"true": "SU", "#root.ok": "SU"`), Row{}))
+}
+
+// A step whose status is unknown is compensated, and one that has failed is not.
+func TestStatusKeepsACompensationOfTheWrittenOrder(t *testing.T) {
+	for _, rules := range []string{
+		`"$Exception{java.lang.Throwable}": "UN", "$Exception{Gateway}": "FA"`,
+		`"$Exception{java.lang.Exception}": "UN", "$Exception{Gateway}": "SU"`,
+		`"#root == true": "SU", "true": "UN", "$Exception{Gateway}": "FA"`,
+		`"true": "UN", "$Exception{Gateway}": "FA"`,
+		`"$Exception{java.lang.Throwable}": "FA", "$Exception{Gateway}": "UN"`, // the other order adds one
+	} {
+		assert.Equal(t, Unknown, statusOfRun(t, stateWithStatus(t, rules), Row{Failure: &Failure{Class: "Gateway"}}), rules)
+	}
+	assert.Equal(t, Unknown, statusOfRun(t, stateWithStatus(t, `"#root == true": "SU", "true": "UN", "#root == false": "FA"`), Row{Output: false}))
+	// As written, this state could never succeed.
+	assert.Equal(t, Succeeded, statusOfRun(t, stateWithStatus(t, `"true": "UN", "#root == true": "SU"`), Row{Output: true}))
 }
 
 // Recovery would skip the state's Catch, and go on as if the call had succeeded.

@@ -50,14 +50,25 @@ func (t *Task) conditions() (all []condition) {
 
 // StatusOrder returns the indexes of Status in the order in which its rules are tried. That is the written order,
 // except that a rule goes before a catch-all that would hide it: Status is a JSON object, whose keys tools reorder.
+// A catch-all that says UN keeps its place, since a rule that went before it could cancel a compensation.
 func (t *Task) StatusOrder() (order []int) {
 	when := t.conditions()
 	matters := slices.ContainsFunc(t.Status, func(r StatusRule) bool { return r.Status != t.Status[0].Status })
+	firstSuccess := slices.IndexFunc(t.Status, func(r StatusRule) bool { return r.Status == "SU" })
+	// yields reports whether rule j goes behind the rules that it covers.
+	yields := func(j int) bool {
+		switch t.Status[j].Status {
+		case "SU":
+			return true
+		case "UN":
+			return when[j].always && j < firstSuccess // in its written place, the state could never succeed
+		}
+		// Seata's machines count errors as failures by "#root == null": "FA", so that keeps its place.
+		return when[j].always || when[j].onError
+	}
 	for i := range when {
 		at := slices.IndexFunc(order, func(j int) bool {
-			// Seata's machines count errors as failures by "#root == null": "FA", so that keeps its place.
-			catchAll := when[j].always || when[j].onError || t.Status[j].Status == "SU"
-			return matters && catchAll && when[j].covers(when[i]) && !when[i].covers(when[j])
+			return matters && yields(j) && when[j].covers(when[i]) && !when[i].covers(when[j])
 		})
 		if at < 0 {
 			at = len(order)
@@ -75,9 +86,9 @@ func (p *parser) checkStatus(m *Machine, s *State) {
 		if j < 0 {
 			continue
 		}
-		effect := "this rule is never reached"
-		if slices.Index(order, i) < slices.Index(order, j) {
-			effect = "Qiao tries this rule first, but Java's engine never reaches it"
+		effect := "Qiao tries this rule first, but Java's engine never reaches it"
+		if slices.ContainsFunc(order[:slices.Index(order, i)], func(k int) bool { return when[k].covers(when[i]) }) {
+			effect = "this rule is never reached"
 		}
 		p.add(m, &p.warnings, child(s.Path+".Status", r.Expression),
 			"the earlier rule %q holds whenever this one does: %s; move it up, or remove it", s.Status[j].Expression, effect)

@@ -36,3 +36,14 @@ func TestWarningsOfUnreachableRules(t *testing.T) {
 		}
 	}
 }
+
+func TestAWarningSaysWhetherAHiddenRuleIsTried(t *testing.T) {
+	const anyError = `"$Exception{java.lang.Throwable}": "UN"`
+	for earlier, want := range map[string]string{
+		`"true": "SU"`: "Qiao tries this rule first", anyError: "never reached", `"true": "SU", ` + anyError: "never reached",
+	} {
+		m, err := Parse([]byte(`{"Name": "m", "StartState": "A", "States": {"A": {"Type": "ServiceTask", "Status": {` + earlier + `, "$Exception{X}": "FA"}}}}`))
+		require.NoError(t, err)
+		assert.Contains(t, m.Warnings[len(m.Warnings)-1].Text, want, earlier)
+	}
+}
