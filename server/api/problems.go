@@ -34,11 +34,19 @@ var (
 
 // problemOf classifies a stuck transaction.
 func problemOf(state *storage.State, item *operator.Transaction) operator.Problem {
+	return problemAt(state, item, (*storage.Branch).Service)
+}
+
+// problemAt is problemOf with a choice of the name that a failing branch goes by.
+func problemAt(state *storage.State, item *operator.Transaction, service func(*storage.Branch) string) operator.Problem {
 	g := &state.Global
 	p := operator.Problem{Service: g.ApplicationID}
 	cause := mainProblem(state)
 	if b := state.Branch(cause.Branch); b != nil {
-		p.Service, p.Resource = cmp.Or(b.Service(), p.Service), protocol.HideCredentials(b.ResourceID)
+		p.Service, p.Resource = cmp.Or(service(b), p.Service), protocol.HideCredentials(b.ResourceID)
+		if protocol.IsHTTPClient(b.ClientID) {
+			p.EnlistedBy = b.Application()
+		}
 	} else if cause.Branch == protocol.WholeSaga {
 		p.Resource = g.ApplicationID + "#" + g.Group
 	}
@@ -62,7 +70,9 @@ func problemOf(state *storage.State, item *operator.Transaction) operator.Proble
 	default:
 		p.Kind = operator.ProblemRetrying
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %t %s", p, txn.Commits(state), variable.ReplaceAllString(message, "0")))
+	// Scripts keep IDs, so this text must not change.
+	sum := sha256.Sum256(fmt.Appendf(nil, `{"" %q %q %q %q} %t %s`,
+		p.Kind, p.Service, p.Resource, p.Table, txn.Commits(state), variable.ReplaceAllString(message, "0")))
 	p.ID = fmt.Sprintf("%x", sum[:4])
 	return p
 }
@@ -109,17 +119,17 @@ func (q *request) problemFilter() (problemFilter, error) {
 	return f, nil
 }
 
-func (f problemFilter) selects(state *storage.State, p operator.Problem) bool {
-	names := strings.Split(f.problems, ",")
-	return (f.problems == "" || slices.Contains(names, p.Kind) || slices.Contains(names, p.ID)) &&
-		(f.service == "" || f.service == p.Service || joinedAs(state, f.service)) && (f.table == "" || f.table == p.Table)
-}
-
-// joinedAs reports whether the application has joined another's transaction with the failing branch. A service that
-// enlists itself over HTTP is thus found by its name as well as by its host.
-func joinedAs(state *storage.State, application string) bool {
-	b := state.Branch(mainProblem(state).Branch)
-	return b != nil && b.Application() == application && application != state.Global.ApplicationID
+// selects reports whether item has such a problem. That of a branch that was enlisted over HTTP is found under the
+// participant's host, and under the application that has enlisted it.
+func (f problemFilter) selects(state *storage.State, item *operator.Transaction) bool {
+	p := item.Problem
+	services, names := []string{p.Service}, []string{p.Kind, p.ID}
+	if p.EnlistedBy != "" {
+		services = append(services, p.EnlistedBy)
+		names = append(names, problemAt(state, item, (*storage.Branch).Application).ID)
+	}
+	named := slices.ContainsFunc(strings.Split(f.problems, ","), func(name string) bool { return slices.Contains(names, name) })
+	return (f.problems == "" || named) && (f.service == "" || slices.Contains(services, f.service)) && (f.table == "" || f.table == p.Table)
 }
 
 // stuckTime is how long one request may page through the stuck transactions.

@@ -55,7 +55,7 @@ func (s *Server) refilter(ctx context.Context, f *filter, items []operator.Trans
 			return nil, err
 		}
 		item.Key, item.Problem = state.Global.BusinessKey(), problemOf(&state, &item)
-		if state.Exists() && !state.Finished() && f.selects(&state) && f.problem.selects(&state, item.Problem) {
+		if state.Exists() && !state.Finished() && f.selects(&state) && f.problem.selects(&state, &item) {
 			selected = append(selected, item)
 		}
 	}
@@ -95,7 +95,7 @@ func (s *Server) ownStuck(ctx context.Context, q *request, f *filter, after int6
 				item.Reason = open + s.describeDisconnected(&state)
 			}
 			item.Lingers = blocking[state.XID] == "" && lingering[state.XID] != ""
-			if item.Problem = problemOf(&state, &item); f.problem.selects(&state, item.Problem) {
+			if item.Problem = problemOf(&state, &item); f.problem.selects(&state, &item) {
 				page.Items = append(page.Items, item)
 			}
 		}

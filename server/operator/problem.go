@@ -26,8 +26,11 @@ type Problem struct {
 	ID   string `json:"id"`
 	Kind string `json:"kind"`
 	// Service is the application that has to act: the owner of the branch, or the one that has not decided.
-	Service  string `json:"service"`
-	Resource string `json:"resource,omitempty"`
+	// For a branch that was enlisted over HTTP it is the host and port of its URL.
+	Service string `json:"service"`
+	// EnlistedBy is the application that has enlisted the branch over HTTP. It is no part of ID, and groups omit it.
+	EnlistedBy string `json:"enlistedBy,omitempty"`
+	Resource   string `json:"resource,omitempty"`
 	// Table is the one at which a rollback stopped.
 	Table string `json:"table,omitempty"`
 }
@@ -51,10 +54,12 @@ type Problems struct {
 func GroupByProblem(stuck []Transaction) []ProblemGroup {
 	groups, places := []ProblemGroup{}, map[Problem]int{}
 	for _, t := range stuck {
-		i, known := places[t.Problem]
-		if !known || t.Problem.ID == "" {
-			i, places[t.Problem] = len(groups), len(groups)
-			groups = append(groups, ProblemGroup{Problem: t.Problem, Example: t})
+		p := t.Problem
+		p.EnlistedBy = ""
+		i, known := places[p]
+		if !known || p.ID == "" {
+			i, places[p] = len(groups), len(groups)
+			groups = append(groups, ProblemGroup{Problem: p, Example: t})
 		}
 		if groups[i].Count++; t.Began.Before(groups[i].Example.Began) {
 			groups[i].Example = t

@@ -57,6 +57,28 @@ func TestFailingParticipantIsNamed(t *testing.T) {
 	}
 }
 
+func TestAProblemIsFoundByTheInitiatorThatEnlistedItsBranch(t *testing.T) {
+	t.Parallel()
+	p := newParticipant(t)
+	address, host := testenv.Qiao(t, p.flags(t)...).Address(), strings.Split(p.url, "/")[2]
+	a, qiao, ops := at(t, address), commandLine(t, address), &operator.Client{Server: address}
+	p.answers("stock", 500)
+	x := a.begin(200, "k", beginBody).XID
+	a.enlist(200, x, "k", p.branch("stock", "{}"))
+	a.decide(200, x, "commit")
+	other := a.begin(200, "m", beginBody).XID
+	a.with("Qiao-Application: checkout").enlist(200, other, "k", p.branch("stock", "{}"))
+	a.decide(200, other, "commit")
+
+	listed := qiao("tx", "list", "--stuck", "--service", "shop", "--json")
+	assert.Contains(t, listed, x)
+	assert.NotContains(t, listed, other)
+	assert.Regexp(t, `"service": ?"`+host+`",\s*"enlistedBy": ?"shop"`, listed)
+	problems, err := ops.Problems(t.Context(), operator.Filter{})
+	require.NoError(t, err)
+	require.Len(t, problems.Groups, 1, "one participant fails, whoever has enlisted it")
+}
+
 func TestHeadersSurviveARestartAndAreNeverShown(t *testing.T) {
 	t.Parallel()
 	p := newParticipant(t)
