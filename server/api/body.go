@@ -9,6 +9,7 @@ import (
 	"mime"
 	"net/http"
 	"reflect"
+	"regexp"
 	"strings"
 	"unicode/utf8"
 
@@ -82,11 +83,24 @@ func codePage(charset string) encoding.Encoding {
 
 // mislabelled reports whether a body that is valid Unicode is meant so, although it declares a code page. Some HTTP
 // clients declare their platform's whatever they send. Only code pages such as GBK form valid UTF-8 by chance, and then
-// nearly always in pairs of bytes.
+// nearly always in pairs of bytes that spell no word.
 func mislabelled(data, detected []byte, declared encoding.Encoding) bool {
 	_, singleBytes := declared.(*charmap.Charmap)
-	return singleBytes || !bytes.Equal(data, detected) || bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
+	longRunes := bytes.ContainsFunc(data, func(r rune) bool { return utf8.RuneLen(r) > 2 })
+	return singleBytes || !bytes.Equal(data, detected) || longRunes || alphabeticWord.Match(data)
 }
+
+const accented = `[À-ÖØ-öø-žȘ-ț]`
+
+// alphabeticWord matches text in the two-byte characters of UTF-8 that is unlikely to be East Asian text read as UTF-8.
+var alphabeticWord = regexp.MustCompile(strings.Join([]string{
+	`[A-Za-z]` + accented + `[[:ascii:]]`,       // café
+	`[[:ascii:]]` + accented + `[A-Za-z]`,       // Émile
+	`[A-Za-z]` + accented + `+[a-z]`,            // Größe
+	`[Ё-џ]{3}|[Ά-ώ]{3}`,                         // Cyrillic, Greek
+	`[\x{5D0}-\x{5EA}]{3}|[\x{621}-\x{64A}]{3}`, // Hebrew, Arabic
+	`£\d|\d°`,
+}, "|"))
 
 // decodeObject decodes each member by itself, so that errors can name it, and a json.RawMessage keeps its bytes.
 func decodeObject(body []byte, into any) error {

@@ -48,6 +48,18 @@ func TestBodiesInOtherEncodings(t *testing.T) {
 		{"utf-16", unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM), "订单"},
 		{"ISO-8859-1", unicode.UTF8, "café"},
 		{"GBK", unicode.UTF8, "订单"},
+		{"GBK", unicode.UTF8, "Müller"},
+		{"GBK", unicode.UTF8, "café"},
+		{"GBK", unicode.UTF8, "Łódź Größe"},
+		{"GBK", unicode.UTF8, "Заказ"},
+		{"GBK", unicode.UTF8, "Αθήνα"},
+		{"GBK", unicode.UTF8, "£5"},
+		{"Big5", unicode.UTF8, "José"},
+		{"EUC-KR", unicode.UTF8, "Émile"},
+		{"GBK", simplifiedchinese.GBK, "谢谢"},   // two Cyrillic letters in UTF-8
+		{"GBK", simplifiedchinese.GBK, "id目录"}, // a Latin letter and a fraction
+		{"GBK", simplifiedchinese.GBK, "A楼"},
+		{"GBK", simplifiedchinese.GBK, "VIP票"},
 		{"utf-16", unicode.UTF8, "café"},
 		{"utf8mb4", unicode.UTF8, "订单"},
 	} {
