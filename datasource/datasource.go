@@ -208,7 +208,7 @@ type Config struct {
 	UndoThreshold int
 
 	// Log receives problems that cannot be returned to a caller. By default nothing is logged, except that warnings of
-	// hidden triggers and foreign keys, writing functions and wrapped coordinators go to slog.Default.
+	// hidden triggers and foreign keys, writing functions, wrapped coordinators and unidentified servers go to slog.Default.
 	Log *slog.Logger
 }
 

@@ -20,7 +20,7 @@ func (r *Resource) watchServer(ctx context.Context) {
 		return // it has neither a server nor an address
 	}
 	r.server.Start(ctx, failover.Config{
-		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server,
+		Pool: r.pool.DB, Dialect: d.ID(), ResourceID: r.ID(), DatabaseID: r.origin.Server, Log: r.source.Warnings,
 		ReadDatabaseID: func(ctx context.Context, conn *sql.Conn) string {
 			return d.Fingerprint(ctx, sidepool.SessionOn(conn)).Server
 		},

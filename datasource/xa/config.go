@@ -48,7 +48,7 @@ type Config struct {
 	// BesideAT: AT branches work on the same database, and no branch changes what open ones
 	// of them have changed.
 	BesideAT bool
-	// Log receives problems that cannot be returned to a caller. Nil: nothing is logged.
+	// Log receives problems that cannot be returned to a caller. Nil: only warnings of Open are logged, to slog.Default.
 	Log *slog.Logger
 }
 

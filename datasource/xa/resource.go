@@ -82,6 +82,7 @@ type Connector struct {
 // coordinator. The connector is closed with the result, if it can be. The error
 // is ErrNotSupported, the database's, or the coordinator's.
 func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, error) {
+	warnings := cfg.Log // nil is slog.Default for these
 	cfg, err := cfg.withDefaults()
 	if err != nil {
 		return nil, err
@@ -95,7 +96,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	if r.refusal != nil { // it must not get the phase-two requests of other services either
 		return c, nil
 	}
-	r.server.Start(ctx, failover.Config{Pool: r.pool, Dialect: cfg.Dialect, ResourceID: r.ID()})
+	r.server.Start(ctx, failover.Config{Pool: r.pool, Dialect: cfg.Dialect, ResourceID: r.ID(), Log: warnings})
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		r.server.Close()
 		return nil, errors.Join(fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err), r.pool.Close(), wrap.CloseConnector(inner))

@@ -98,6 +98,7 @@ type Hello struct {
 	Databases string `head:"qiao-databases"`
 	// On RegisterRM, a list like that of `server@age@reported`: a text that changes when another server takes over the database,
 	// how many milliseconds ago it was read, and 1 if the client has reported the change itself.
+	// `@files` may follow: while that text stays the same, a new `server` is a restart.
 	// A client registers a resource again when either text changes.
 	Servers string `head:"qiao-servers"`
 }

@@ -19,6 +19,15 @@ type Sighting struct {
 	At     time.Time
 	// Reported: the client has seen the change to this server, and has reported it.
 	Reported bool
+	// Files is optional, and has no comma and no @. It is a second sign for servers that a restart may give another
+	// identity: a promotion changes it too.
+	Files string
+}
+
+// Replaces reports whether another server has taken over since an earlier sighting.
+func (s Sighting) Replaces(before Sighting) bool {
+	sameFiles := s.Files != "" && s.Files == before.Files
+	return before.Server != "" && before.Server != s.Server && !sameFiles
 }
 
 // Text encodes an element of Hello.Servers. It has an age, so that clocks need not agree.
@@ -26,18 +35,24 @@ func (s Sighting) Text(now time.Time) string {
 	if s.Server == "" {
 		return ""
 	}
-	return s.Server + "@" + number(max(now.Sub(s.At).Milliseconds(), 0), true) + "@" + flagText(s.Reported)
+	text := s.Server + "@" + number(max(now.Sub(s.At).Milliseconds(), 0), true) + "@" + flagText(s.Reported)
+	if s.Files != "" {
+		text += "@" + s.Files
+	}
+	return text
 }
 
 // ParseSighting decodes an element of Hello.Servers.
 func ParseSighting(text string, now time.Time) Sighting {
 	server, age, _ := strings.Cut(text, "@")
 	age, reported, _ := strings.Cut(age, "@")
+	reported, files, _ := strings.Cut(reported, "@")
+	files, _, _ = strings.Cut(files, "@") // the rest is for later releases
 	millis, ok := parseNumber(age, 40)
-	if !ok || millis < 0 || server == "" || len(server) > 64 {
+	if !ok || millis < 0 || server == "" || len(server) > 64 || len(files) > 64 {
 		return Sighting{}
 	}
-	return Sighting{server, now.Add(-time.Duration(millis) * time.Millisecond), reported == "1"}
+	return Sighting{server, now.Add(-time.Duration(millis) * time.Millisecond), reported == "1", files}
 }
 
 // Sighter is implemented by resources that follow their database's server.

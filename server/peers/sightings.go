@@ -58,7 +58,7 @@ func (c *Channel) sight(resourceIDs, servers string) (hazards []ext.Hazard) {
 		if seen.Server == "" || seen.At.Before(before.At) {
 			continue
 		}
-		if before.Server != "" && before.Server != seen.Server && !seen.Reported {
+		if seen.Replaces(before) && !seen.Reported {
 			hazards = append(hazards, ext.FailoverHazard(resource, before.At, seen.At))
 		}
 		if len(r.sightings) >= maxSightings {

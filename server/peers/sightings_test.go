@@ -24,6 +24,10 @@ func TestANewProcessOnAnotherServerIsReported(t *testing.T) {
 		{"an idle process reconnects", "stock", "10.0.0.1:2", shared, "a@3600000", 0},
 		{"a fail-back", "stock", "10.0.0.4:2", shared, "a@0", 1},
 		{"the service has reported it", "stock", "10.0.0.4:3", shared, "b@0@1", 0},
+		{"the files are known", "stock", "10.0.0.4:4", shared, "b@0@@f", 0},
+		{"a restart with another id", "stock", "10.0.0.4:5", shared, "g@0@@f", 0},
+		{"other files", "stock", "10.0.0.4:6", shared, "h@0@@i", 1},
+		{"other files, reported", "stock", "10.0.0.4:7", shared, "j@0@1@k", 0},
 		{"one machine", "stock", "10.0.0.1:3", local, "d@0", 0},
 		{"another machine", "stock", "10.0.0.2:4", local, "e@0", 0},
 	} {

@@ -10,52 +10,65 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// An identity query returns the server's identity, or NULL if it is not the primary, and the age in seconds of the last
-// commit that it has replayed as a replica, if it knows.
+// An identity query returns the server's identity, or NULL if it is not the primary; the age in seconds of the last
+// commit that it has replayed as a replica, if it knows; and what ext.Sighting.Files is made of, if it needs that.
 //
 // The timeline is that of the WAL, because the control file has it only after the next checkpoint. FOR UPDATE keeps
 // proxies from asking a replica.
 const (
 	postgresIdentity = `SELECT CASE WHEN NOT pg_is_in_recovery() THEN system_identifier || ' ' || left(pg_walfile_name(pg_current_wal_lsn()), 8) END,
-		extract(epoch FROM now() - pg_last_xact_replay_timestamp())::bigint FROM pg_catalog.pg_control_system()`
+		extract(epoch FROM now() - pg_last_xact_replay_timestamp())::bigint, NULL FROM pg_catalog.pg_control_system()`
 	mysqlIfPrimary  = "SELECT IF(CAST(@@read_only AS CHAR) IN ('0', 'OFF') AND NOT @@innodb_read_only, "
-	mysqlIdentity   = mysqlIfPrimary + "@@server_uuid, NULL), NULL FOR UPDATE"
-	mariaDBIdentity = mysqlIfPrimary + "@@global.server_id, NULL), NULL FOR UPDATE"
+	mysqlIdentity   = mysqlIfPrimary + "@@server_uuid, NULL), NULL, NULL FOR UPDATE"
+	mariaDBIdentity = mysqlIfPrimary + "@@global.server_id, NULL), NULL, CONCAT_WS(' ', @@hostname, @@datadir, @@global.gtid_slave_pos) FOR UPDATE"
 )
 
 // distributed matches the versions of databases in which many servers take writes.
 var distributed = regexp.MustCompile(`(?i)tidb|oceanbase|vitess|tddl|shardingsphere`)
 
 // identityQuery returns "" for a database in which another server is no sign of a loss.
-func identityQuery(ctx context.Context, db *sql.DB, d schema.Dialect) string {
+func identityQuery(ctx context.Context, conn *sql.Conn, d schema.Dialect) (string, error) {
 	if d == schema.PostgreSQL {
-		return postgresIdentity
+		return postgresIdentity, nil
 	}
 	variable := func(name string) (value string) {
-		_ = db.QueryRowContext(ctx, "SHOW GLOBAL VARIABLES LIKE '"+name+"'").Scan(&name, &value) // it may not exist
+		_ = conn.QueryRowContext(ctx, "SHOW GLOBAL VARIABLES LIKE '"+name+"'").Scan(&name, &value) // it may not exist
 		return value
 	}
 	var version string
-	switch err := db.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); {
-	case err != nil, distributed.MatchString(version), variable("wsrep_on") == "ON":
-		return ""
-	case strings.Contains(version, "MariaDB"):
-		return mariaDBIdentity
-	case variable("group_replication_group_name") != "":
-		return ""
+	if err := conn.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); err != nil {
+		return "", err
 	}
-	return mysqlIdentity
+	switch {
+	case distributed.MatchString(version), variable("wsrep_on") == "ON":
+		return "", nil
+	case strings.Contains(version, "MariaDB"):
+		return mariaDBIdentity, nil
+	case variable("group_replication_group_name") != "":
+		return "", nil
+	}
+	return mysqlIdentity, nil
 }
 
-// identify runs an identity query.
-func identify(ctx context.Context, conn *sql.Conn, query string) (server string, sinceReplay time.Duration, err error) {
-	var id sql.NullString
+// identify runs an identity query. The sighting has no Server if that is not the primary.
+func identify(ctx context.Context, conn *sql.Conn, query string) (seen ext.Sighting, sinceReplay time.Duration, err error) {
+	seen.At = time.Now()
+	var id, files sql.NullString
 	var seconds sql.NullInt64
-	if err := conn.QueryRowContext(ctx, query).Scan(&id, &seconds); err != nil || !id.Valid {
-		return "", 0, err
+	if err := conn.QueryRowContext(ctx, query).Scan(&id, &seconds, &files); err != nil || !id.Valid {
+		return seen, 0, err
 	}
-	sum := sha256.Sum256([]byte(id.String))
-	return base64.RawURLEncoding.EncodeToString(sum[:9]), time.Duration(seconds.Int64) * time.Second, nil
+	seen.Server = digest(id.String)
+	if files.Valid {
+		seen.Files = digest(files.String)
+	}
+	return seen, time.Duration(seconds.Int64) * time.Second, nil
+}
+
+func digest(text string) string {
+	sum := sha256.Sum256([]byte(text))
+	return base64.RawURLEncoding.EncodeToString(sum[:9])
 }

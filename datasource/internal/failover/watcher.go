@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/sleep"
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -23,6 +25,8 @@ const (
 	checkTimeout   = 10 * time.Second
 	// announceEvery bounds the age of what the coordinator knows of a database that is in use.
 	announceEvery = 5 * time.Minute
+	// maxProbeGap is the most checks between two probes of a server that keeps refusing them: an hour of use.
+	maxProbeGap = 1200
 )
 
 // Config says what a Watcher watches.
@@ -30,6 +34,8 @@ type Config struct {
 	Pool       *sql.DB
 	Dialect    schema.Dialect
 	ResourceID string
+	// Log is told if the server's identity cannot be read. Nil means slog.Default.
+	Log *slog.Logger
 	// DatabaseID is that of rm.DatabaseTeller, and ReadDatabaseID reads it again. Both are optional.
 	DatabaseID     string
 	ReadDatabaseID func(context.Context, *sql.Conn) string
@@ -37,13 +43,16 @@ type Config struct {
 
 // Watcher polls the identity of a database while that is in use. It does nothing until Start.
 type Watcher struct {
-	cfg       Config
-	query     string
-	announced time.Time
-	used      atomic.Bool
-	wake      chan struct{}
-	stop      context.CancelFunc
-	running   sync.WaitGroup
+	cfg Config
+	// query is empty if the database has no identity, and until a probe has succeeded.
+	query string
+	// probeGap is the number of checks from one probe to the next, and untilProbe how many are left. That is 0 after a success.
+	probeGap, untilProbe int
+	announced            time.Time
+	used                 atomic.Bool
+	wake                 chan struct{}
+	stop                 context.CancelFunc
+	running              sync.WaitGroup
 
 	mu       sync.Mutex
 	seen     ext.Sighting
@@ -54,19 +63,46 @@ type Watcher struct {
 // Start reads the server's identity. It must precede the resource's registration.
 func (w *Watcher) Start(ctx context.Context, cfg Config) {
 	w.cfg, w.database, w.announced = cfg, cfg.DatabaseID, time.Now()
-	if query := identityQuery(ctx, cfg.Pool, cfg.Dialect); query != "" {
-		if conn, err := cfg.Pool.Conn(ctx); err == nil {
-			// A server or proxy that refuses the query is not asked again.
-			if server, _, err := identify(ctx, conn, query); err == nil {
-				w.query, w.seen = query, ext.Sighting{Server: server, At: w.announced}
-			}
-			_ = conn.Close()
-		}
+	conn, err := cfg.Pool.Conn(ctx)
+	if err == nil {
+		w.seen, err = w.probe(ctx, conn)
+		_ = conn.Close()
 	}
-	if w.query != "" || w.database != "" {
+	if err != nil {
+		w.probeGap, w.untilProbe = 1, 1
+		cmp.Or(cfg.Log, slog.Default()).WarnContext(ctx, "a fail-over of the database goes unnoticed until its server's identity can be read; it is asked for again",
+			"resource", protocol.HideCredentials(cfg.ResourceID), "err", err)
+	}
+	if w.query != "" || w.database != "" || err != nil {
 		life, stop := context.WithCancel(context.Background()) // ctx may carry a transaction or a trace
 		w.wake, w.stop = make(chan struct{}, 1), stop
 		w.running.Go(func() { w.run(life) })
+	}
+}
+
+// probe chooses the identity query, and keeps it if the server answers it.
+func (w *Watcher) probe(ctx context.Context, conn *sql.Conn) (ext.Sighting, error) {
+	query, err := identityQuery(ctx, conn, w.cfg.Dialect)
+	if err != nil || query == "" {
+		return ext.Sighting{}, err
+	}
+	seen, _, err := identify(ctx, conn, query)
+	if err != nil {
+		return ext.Sighting{}, err
+	}
+	w.query = query
+	return seen, nil
+}
+
+// probeAgain repeats a probe that has failed, at growing intervals: some servers and proxies always refuse it.
+func (w *Watcher) probeAgain(ctx context.Context, conn *sql.Conn) {
+	w.untilProbe--
+	if w.untilProbe > 0 {
+		return
+	}
+	if _, err := w.probe(ctx, conn); err != nil {
+		w.probeGap = min(2*w.probeGap, maxProbeGap)
+		w.untilProbe = w.probeGap
 	}
 }
 
@@ -141,10 +177,14 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 		}
 		_ = conn.Close()
 	}()
+	if w.untilProbe > 0 {
+		w.probeAgain(ctx, conn)
+	}
 	before, database := w.Latest()
 	var sinceReplay time.Duration
 	if w.query != "" {
-		if now.Server, sinceReplay, err = identify(ctx, conn, w.query); now.Server == "" {
+		now, sinceReplay, err = identify(ctx, conn, w.query)
+		if now.Server == "" {
 			return err == nil && before.Server == ""
 		}
 	}
@@ -159,7 +199,8 @@ func (w *Watcher) check(ctx context.Context) (found bool) {
 func (w *Watcher) record(ctx context.Context, now ext.Sighting, database string, sinceReplay time.Duration) {
 	var hazards []ext.Hazard
 	w.mu.Lock()
-	if now.Reported = w.seen.Reported; w.seen.Server != "" && w.seen.Server != now.Server {
+	now.Reported = w.seen.Reported
+	if now.Replaces(w.seen) {
 		from := now.At.Add(-max(sinceReplay, now.At.Sub(w.seen.At)))
 		hazards, now.Reported = append(hazards, ext.FailoverHazard(w.cfg.ResourceID, from, time.Now())), true
 	}

@@ -140,6 +140,9 @@ func (s *Server) Kill() {
 	s.cmd = nil
 }
 
+// AddOptions adds to the command line of the next Restart.
+func (s *Server) AddOptions(options ...string) { s.command = append(s.command, options...) }
+
 // Restart starts the killed server again, on its port and data, and returns
 // when it has recovered.
 func (s *Server) Restart() {
