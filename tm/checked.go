@@ -12,6 +12,8 @@ import (
 
 // Go runs fn in a new goroutine, as a part of the transaction of ctx. The commit waits for it, and in a called service
 // so does the reply. If fn fails or panics, the transaction rolls back, or the reply becomes an error.
+// The contexts of the other functions are then cancelled, and Run or the reply waits up to 3 s for them to return.
+// A retry begins only when they have.
 //
 // Where nothing would wait, as outside of a transaction, Go calls fn itself and returns its error. Otherwise an error
 // means that fn does not run, because another one has failed, or the function or handler has returned.
@@ -21,6 +23,9 @@ func Go(ctx context.Context, fn func(ctx context.Context) error) error {
 	}
 	return fn(ctx)
 }
+
+// stopTasks cancels the functions of Go, and waits a moment for them.
+func (t *Tx) stopTasks(ctx context.Context) { t.work.Scope().StopTasks(ctx, t.manager.log) }
 
 // AcceptErrors returns a context for calls whose work is to commit even if they answer with an error, such as a
 // payment that records its refusal. Without it such work is a mismatch. A call whose reply is lost is never accepted.

@@ -34,6 +34,9 @@ type Config struct {
 	// IgnoreRunningCalls commits without waiting for unary calls, such as long polls. The function must then wait for
 	// each call that writes. The commit still waits for the writes and tries of this process.
 	IgnoreRunningCalls bool
+	// IgnoreUnfinishedRollback makes Run retry, or return a lock conflict, as soon as the rollback is decided. The next
+	// attempt may then see work that is about to be undone, such as an idempotency key, and must not rely on it.
+	IgnoreUnfinishedRollback bool
 	// NestedIgnoresRules makes every error of a Nested part roll the enclosing transaction back, whatever the part's
 	// RollbackFor and NoRollbackFor say.
 	NestedIgnoresRules bool

@@ -21,6 +21,9 @@ var (
 	// permanently in phase two, or an operator stopped it. It needs an operator: see qiao tx show, or the
 	// coordinator's console.
 	ErrHeuristic = errors.New("the global transaction did not end as decided")
+	// ErrCommitted means that Tx.Rollback was called after Tx.Commit had succeeded, as a deferred one is. It has done
+	// nothing, and nothing is wrong. The error also matches ErrHeuristic, as does every rollback that comes too late.
+	ErrCommitted = errors.New("the global transaction has already committed")
 	// ErrNotFound means that the coordinator does not know the transaction, or no longer.
 	ErrNotFound = errors.New("the coordinator does not know the global transaction")
 	// ErrOutcomeUnknown means that the transaction may have committed or rolled back. Do not run it again until
@@ -63,7 +66,7 @@ type Outcome struct {
 
 func (e *Outcome) Error() string {
 	text := fmt.Sprintf("%s of %s: %v (status %s)", e.Asked, e.XID, e.kinds[0], e.Status)
-	if errors.Is(e, ErrHeuristic) {
+	if errors.Is(e, ErrHeuristic) && !errors.Is(e, ErrCommitted) {
 		text += "; a Qiao server tells why, and what to do: qiao tx show " + e.XID
 	}
 	return text

@@ -325,3 +325,18 @@ func TestWait(t *testing.T) {
 		assert.Greater(t, len(s.left), 900, "it asks ever less often")
 	})
 }
+
+func TestADeferredRollbackAfterACommitRaisesNoAlarm(t *testing.T) {
+	r := newRecorder()
+	r.rollback = protocol.StatusCommitted
+	m := tm.NewManager(r, tm.Config{OnFailure: func(_ context.Context, f tm.Failure) { t.Errorf("%v: %v", f.Kind, f.Err) }})
+	tx, err := m.Begin(t.Context(), tm.Options{})
+	require.NoError(t, err)
+	require.NoError(t, tx.Commit(t.Context()))
+
+	err = tx.Rollback(t.Context())
+	assert.ErrorIs(t, err, tm.ErrCommitted)
+	assert.ErrorIs(t, err, tm.ErrHeuristic, "programs recognize a late rollback by this")
+	assert.NotContains(t, err.Error(), "qiao tx show")
+	assert.Equal(t, []string{"begin 1 ", "commit 1"}, r.calls)
+}

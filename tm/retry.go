@@ -19,7 +19,10 @@ const (
 	conflictWait = 3 * time.Second
 )
 
-var errStillRollingBack = errors.New("its rollback has not finished; run it again only after Manager.Wait has returned")
+var (
+	errStillRollingBack = errors.New("its rollback has not finished; run it again only after Manager.Wait has returned")
+	errTaskRunning      = errors.New("it is not run again, because a function of tm.Go is still running; make that return when its context ends")
+)
 
 // launchWithRetries runs fn in one transaction after another, as opts allow, and returns the error of the last.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
@@ -32,7 +35,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		again := n < opts.Retries && opts.retries(err)
 		var unfinished error
 		if again {
-			unfinished = tx.awaitRollback(ctx, tx.timeout)
+			unfinished = tx.awaitAttempt(ctx)
 		} else if invitesRetry(err) {
 			unfinished = tx.awaitRollback(ctx, conflictWait)
 		}
@@ -53,10 +56,23 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 	}
 }
 
+// awaitAttempt returns nil once nothing is left of the transaction that the next attempt could overlap.
+func (t *Tx) awaitAttempt(ctx context.Context) error {
+	limited, cancel := context.WithTimeout(ctx, t.timeout)
+	defer cancel()
+	if err := t.awaitRollback(ctx, t.timeout); err != nil {
+		return err
+	}
+	if !t.work.Scope().AwaitTasks(limited) {
+		return errors.Join(fmt.Errorf("%s: %w", t.xid, errTaskRunning), whyEnded(ctx))
+	}
+	return nil
+}
+
 // awaitRollback returns nil once every branch is rolled back. Until then another attempt could read what this one has
 // left, and conclude that the work is done.
 func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
-	if !t.undoing.Load() {
+	if !t.undoing.Load() || t.manager.cfg.IgnoreUnfinishedRollback {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
@@ -71,7 +87,8 @@ func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
 // retries reports whether a transaction that was rolled back with err is run again.
 func (o Options) retries(err error) bool {
 	switch {
-	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
+	case mayHaveCommitted(err), errors.Is(err, errStillRollingBack), errors.Is(err, errTaskRunning),
+		errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
 		return false
 	case len(o.RetryFor) == 0:
 		return invitesRetry(err)

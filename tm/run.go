@@ -137,6 +137,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 			_ = tx.rollback(ctx, err)
 		}
 		tx.end()
+		tx.stopTasks(ctx)
 		tx.complete(ctx, err)
 	}()
 	bound, cancel := tx.Bind(ctx)

@@ -101,8 +101,9 @@ type Options struct {
 	// Hooks are called for this transaction, after those of the Manager.
 	Hooks []Hook
 	// Retries is how often Run may call its function again, each time in a new transaction with a new Timeout. It does
-	// so only after every branch is rolled back, for which it waits up to Timeout, and never in a transaction that it
-	// joined. Whatever the function does outside of the transaction is repeated.
+	// so only after every branch is rolled back (but see Config.IgnoreUnfinishedRollback) and every function of Go has
+	// returned, for which it waits up to Timeout, and never in a transaction that it joined. Whatever the function does
+	// outside of the transaction is repeated.
 	Retries int
 	// RetryFor names the errors that are retried. Empty means ErrLockConflict and ErrMismatch.
 	RetryFor []ErrorRule
@@ -127,6 +128,8 @@ type Tx struct {
 	rollbackOnly atomic.Pointer[error]
 	// commitSent: a commit request may have been executed, so only the coordinator knows the outcome.
 	commitSent atomic.Bool
+	// commitStatus is the answer to the last commit request, if that has succeeded.
+	commitStatus atomic.Pointer[protocol.GlobalStatus]
 	// aborted: the coordinator has confirmed that the transaction rolls back.
 	aborted atomic.Bool
 	// undoing: at that time some branches had not been rolled back yet.
@@ -303,6 +306,9 @@ func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
 	err := t.commit(ctx, t.requestCommit)
+	if t.hasEnded() {
+		t.stopTasks(ctx)
+	}
 	t.complete(ctx, err)
 	return err
 }
@@ -334,6 +340,7 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 }
 
 func (t *Tx) requestCommit(ctx context.Context) error {
+	t.commitStatus.Store(nil)
 	check := t.newCheck()
 	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
 	t.manager.degrade.record(ctx, err)
@@ -345,7 +352,11 @@ func (t *Tx) requestCommit(ctx context.Context) error {
 		return forgotten(t.xid)
 	case err == nil:
 		t.commitSent.Store(true)
-		return t.applyVerdict(ctx, check, commitOutcome(t.xid, status))
+		outcome := commitOutcome(t.xid, status)
+		if outcome == nil {
+			t.commitStatus.Store(new(status))
+		}
+		return t.applyVerdict(ctx, check, outcome)
 	}
 	if !certainlyNotCommitted(err) {
 		t.commitSent.Store(true)
@@ -408,16 +419,23 @@ func (t *Tx) expired() bool { return time.Since(t.started) >= t.timeout }
 
 // Rollback rolls the transaction back. It does so even when ctx has ended, and takes at most 10 s after that. An
 // error is an *Outcome or one of Coordinator's; a coordinator that did not receive the request rolls back when the
-// time-out passes. Rollback is safe to retry. After a Commit it may come too late: the error then wraps ErrHeuristic,
-// or ErrOutcomeUnknown if the coordinator has forgotten the transaction.
+// time-out passes. Rollback is safe to retry.
+//
+// It is also safe to defer: after a Commit that has succeeded, it does nothing and returns ErrCommitted. After one
+// whose outcome is unknown it may come too late: the error then wraps ErrHeuristic, or ErrOutcomeUnknown if the
+// coordinator has forgotten the transaction.
 //
 // To record why with the coordinator, call SetRollbackOnly first.
 func (t *Tx) Rollback(ctx context.Context) error {
+	if status := t.commitStatus.Load(); status != nil {
+		return &Outcome{XID: t.xid, Asked: "rollback", Status: *status, kinds: []error{ErrCommitted, ErrHeuristic}}
+	}
 	var cause error
 	if marked := t.rollbackOnly.Load(); marked != nil {
 		cause = *marked
 	}
 	err := t.rollback(ctx, cause)
+	t.stopTasks(ctx)
 	t.complete(ctx, err)
 	return err
 }

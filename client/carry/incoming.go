@@ -3,6 +3,7 @@ package carry
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
@@ -64,6 +65,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 	defer func() {
 		in.scope.Fail(panicked)
 		final, failure := in.scope.End(ctx)
+		in.scope.StopTasks(ctx, slog.Default())
 		if err == nil {
 			err = failure
 		}

@@ -100,7 +100,7 @@ func (s *Scope) Provisional() ext.Receipt {
 	if step := "0" + strconv.FormatUint(s.id>>40, 36) + "."; len(s.call.Path+step) <= ext.MaxPath { // no call's number begins with 0
 		s.later = step
 	}
-	r.Unverified = append(r.Unverified, s.call.Path+s.later)
+	r.Unverified = slices.Insert(r.Unverified, 0, s.call.Path+s.later) // first, since a long receipt is cut
 	return r
 }
 

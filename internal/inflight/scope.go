@@ -32,11 +32,13 @@ type Scope struct {
 	later string
 	// writes has those that are running. It is nil until the first.
 	writes map[*Op]struct{}
-	tasks  int
-	// tasksDone is closed when tasks returns to 0 or the scope fails. It is nil until the first task.
-	tasksDone chan struct{}
-	err       error
-	ended     bool
+	// tasks counts those that are running, and cancels has an element for each that was ever started.
+	tasks   int
+	cancels []context.CancelFunc
+	// changed, if not nil, is closed when a task ends or the scope fails.
+	changed chan struct{}
+	err     error
+	ended   bool
 }
 
 // ContextKey is the key of a handler's scope. It is a string for the same reason as xid.ContextKey.
@@ -75,6 +77,9 @@ func ScopeOf(ctx context.Context) *Scope {
 
 // Checked reports whether the transaction refuses hazards.
 func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
+
+// OwesReceipt reports whether the scope is a handler's whose branches are orphans unless its reply is accepted.
+func (s *Scope) OwesReceipt() bool { return s != nil && s.call.Path != "" }
 
 // Mark returns the end of the request key for a new branch.
 func (s *Scope) Mark() string {
@@ -143,17 +148,15 @@ func (s *Scope) Fail(err error) {
 }
 
 func (s *Scope) fail(err error) {
-	if s.err == nil && err != nil && s.tasks > 0 {
-		close(s.tasksDone)
-	}
 	s.err = cmp.Or(s.err, err)
+	s.wake()
 }
 
 // Idle reports whether the scope has had no write, branch, call or task.
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.tasksDone == nil
+	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.cancels == nil
 }
 
 // End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"time"
 
+	"github.com/qiao-tx/qiao/internal/connwait"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -18,7 +20,9 @@ var errEnded = errors.New("tm.Go was called after the function or handler had re
 
 // Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
-	if err := s.addTask(); err != nil {
+	ctx, cancel := context.WithCancel(ctx)
+	if err := s.addTask(cancel); err != nil {
+		defer cancel()
 		if err == errEnded {
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: err.Error()})
 		}
@@ -33,12 +37,12 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 			}
 			s.endTask(err)
 		}()
-		err = fn(ctx)
+		err = fn(connwait.Observe(ctx, s.call.XID)) // again, since WithCancel hides the calls of Done
 	}()
 	return nil
 }
 
-func (s *Scope) addTask() error {
+func (s *Scope) addTask(cancel context.CancelFunc) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -46,10 +50,9 @@ func (s *Scope) addTask() error {
 		return s.err
 	case s.ended:
 		return errEnded
-	case s.tasks == 0:
-		s.tasksDone = make(chan struct{})
 	}
 	s.tasks++
+	s.cancels = append(s.cancels, cancel) // not called when the task ends: tasks that it has started may use its context
 	return nil
 }
 
@@ -59,9 +62,40 @@ func (s *Scope) endTask(err error) {
 	if err != nil {
 		s.fail(fmt.Errorf("%w: %w", ErrTask, err))
 	}
-	if s.tasks--; s.tasks == 0 && s.err == nil {
-		close(s.tasksDone)
+	s.tasks--
+	s.wake()
+}
+
+// stopGrace is how long StopTasks waits for tasks that do not heed their context.
+const stopGrace = 3 * time.Second
+
+// StopTasks cancels the tasks of a scope that has ended or failed, and waits for them even if ctx has ended. It
+// logs a warning if it gives up.
+func (s *Scope) StopTasks(ctx context.Context, log *slog.Logger) {
+	s.mu.Lock()
+	cancels := s.cancels
+	s.mu.Unlock()
+	for _, cancel := range cancels {
+		cancel()
 	}
+	if !s.Busy() {
+		return
+	}
+	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
+	defer cancel()
+	if !s.AwaitTasks(grace) {
+		log.WarnContext(ctx, "a function of tm.Go is still running after its context was cancelled; make it return when the context ends", "xid", s.call.XID)
+	}
+}
+
+// AwaitTasks reports whether all tasks return before ctx ends. Unlike Wait, it goes on after a failure.
+func (s *Scope) AwaitTasks(ctx context.Context) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for s.tasks > 0 && ctx.Err() == nil {
+		s.awaitChange(ctx)
+	}
+	return s.tasks == 0
 }
 
 // Wait returns when the scope has no task left, or has failed. It fails the scope if ctx ends first.
@@ -82,20 +116,38 @@ func (s *Scope) Busy() bool {
 func (s *Scope) HasTasks() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.tasksDone != nil
+	return s.cancels != nil
 }
 
 // wait releases s.mu meanwhile.
 func (s *Scope) wait(ctx context.Context) error {
 	for s.tasks > 0 && s.err == nil {
-		done := s.tasksDone
-		s.mu.Unlock()
-		select {
-		case <-done:
-		case <-ctx.Done():
-			s.Fail(fmt.Errorf("a function of tm.Go did not end in time: %w", context.Cause(ctx)))
+		if ctx.Err() != nil {
+			s.fail(fmt.Errorf("a function of tm.Go did not end in time: %w", context.Cause(ctx)))
+		} else {
+			s.awaitChange(ctx)
 		}
-		s.mu.Lock()
 	}
 	return s.err
+}
+
+// awaitChange releases s.mu until wake is called or ctx ends.
+func (s *Scope) awaitChange(ctx context.Context) {
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	changed := s.changed
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	}
+}
+
+func (s *Scope) wake() {
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
 }
