@@ -21,6 +21,7 @@ import (
 	goconnect "connectrpc.com/connect"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/internal/httpreply"
 	"github.com/qiao-tx/qiao/internal/callfault"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -54,7 +55,11 @@ func (i interceptor) WrapUnary(next goconnect.UnaryFunc) goconnect.UnaryFunc {
 			if err != nil && request.Peer().Protocol != goconnect.ProtocolConnect { // an error of gRPC has only trailers
 				place = info.ResponseTrailer()
 			}
-			place.Set(carry.KeyReceipt, receipt)
+			var own nethttp.Header
+			if err == nil && response != nil {
+				own = response.Header()
+			}
+			place.Set(carry.KeyReceipt, httpreply.Fit(receipt, place, own))
 		}
 		return response, err
 	}
@@ -118,7 +123,7 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 		joined := handlerStream{conn, sync.OnceFunc(func() {
 			begun.Store(true)
 			if receipt := in.Provisional(); receipt != "" {
-				conn.ResponseHeader().Set(carry.KeyReceipt, receipt)
+				conn.ResponseHeader().Set(carry.KeyReceipt, httpreply.Fit(receipt, conn.ResponseHeader()))
 			}
 		})}
 		receipt, err := in.Run(ctx, func() error { return next(ctx, joined) })

@@ -190,7 +190,7 @@ func TestARepeatedCallThatOnlyReadsCommits(t *testing.T) {
 		l := openLedger(t, mode, true)
 		require.NoError(t, l.add(t.Context()))
 		read := func(ctx context.Context) error {
-			tx, err := l.db.BeginTx(ctx, &sql.TxOptions{ReadOnly: mode == "XA"}) // MariaDB does not tell whether a branch wrote
+			tx, err := l.db.BeginTx(ctx, nil)
 			if err != nil {
 				return err
 			}
@@ -199,5 +199,26 @@ func TestARepeatedCallThatOnlyReadsCommits(t *testing.T) {
 		}
 		call := put(&qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}, listen(t, joined(handle(read, "ok"))))
 		assert.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, call), mode)
+	}
+}
+
+func TestAFailedCallIsAnOrphanOnlyIfItsXABranchWrote(t *testing.T) {
+	for statement, hazard := range map[string]string{
+		"SELECT id FROM entry": "", "SELECT id FROM entry FOR UPDATE": "", "INSERT INTO entry VALUES (7)": "orphan-branch",
+	} {
+		l := openLedger(t, "XA", false)
+		call := put(ours, listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+			tx, err := l.db.BeginTx(r.Context(), nil)
+			if assert.NoError(t, err) {
+				_, err = tx.Exec(statement)
+				assert.NoError(t, errors.Join(err, tx.Commit()))
+			}
+			nethttp.NotFound(w, r)
+		})))
+		require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			assert.ErrorContains(t, call(ctx), "404")
+			return nil
+		}))
+		assert.Equal(t, hazard, l.hazard.Load(), statement)
 	}
 }

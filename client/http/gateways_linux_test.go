@@ -123,3 +123,21 @@ func TestThroughNginxWithItsDefaults(t *testing.T) {
 		t.Run(name, func(t *testing.T) { s.run(t, "AT") })
 	}
 }
+
+// With its defaults nginx answers 502 if the headers of a reply exceed 4 KiB.
+func TestAReceiptFitsBesideLongHeaders(t *testing.T) {
+	const calls = 150
+	for _, size := range []int{3200, 3800} {
+		scenario{calls, "", "", func(t *testing.T, add carrytest.Func) carrytest.Func {
+			call := put(ours, listen(t, joined(handle(add, "ok"))))
+			service := listen(t, joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+				w.Header().Set("Content-Security-Policy", strings.Repeat("x", size))
+				for range calls {
+					assert.NoError(t, call(r.Context()))
+				}
+				_, _ = io.WriteString(w, "ok")
+			}))
+			return put(ours, "http://"+testenv.Nginx(t, "server { listen 8080; underscores_in_headers on; location / { proxy_pass "+service+"; } }"))
+		}}.run(t, "TCC")
+	}
+}

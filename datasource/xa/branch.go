@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -214,10 +215,21 @@ func (r *registry) close() []*session {
 // report tells the coordinator how phase one ended. It saves work only: phase
 // two finds out by itself.
 func (r *Resource) report(ctx context.Context, b *branch, status protocol.BranchStatus) {
+	r.reportWithData(ctx, b, status, "")
+}
+
+// reportLocksOnly tells the coordinator that a prepared branch has no work to commit. It still needs phase two, which
+// releases its locks.
+func (r *Resource) reportLocksOnly(ctx context.Context, b *branch) {
+	r.reportWithData(ctx, b, protocol.BranchPhaseOneDone, ext.WithLocksOnly(b.origin.String()))
+}
+
+// reportWithData is report with new application data, unless that is empty.
+func (r *Resource) reportWithData(ctx context.Context, b *branch, status protocol.BranchStatus, data string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
 	defer cancel()
 	err := r.cfg.Coordinator.ReportBranch(ctx, rm.Report{
-		Branch: rm.Branch{XID: b.name.xid, ID: b.name.id, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID},
+		Branch: rm.Branch{XID: b.name.xid, ID: b.name.id, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID, ApplicationData: data},
 		Status: status,
 	})
 	if err != nil {

@@ -297,7 +297,14 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	}
 	switch how {
 	case prepared:
-		return t.prepared(ctx)
+		if err := t.prepared(ctx); err != nil {
+			return err
+		}
+		// The database prepares a branch that has only read like any other. Were its call to fail, it would count as an orphan.
+		if t.op == nil && t.caller.OwesReceipt() {
+			r.reportLocksOnly(ctx, t.branch)
+		}
+		return nil
 	case readOnly:
 		t.ended = true
 		r.branches.fail(t.branch)

@@ -50,7 +50,14 @@ func (f BranchFlag) In(applicationData string) bool {
 // Guarded and has no origin, so any service on the database can finish it.
 const LocksOnlyData = `{"qiao-locks-only":true,"qiao-guarded":true}`
 
-// LocksOnly reports whether a branch was registered with LocksOnlyData.
+const locksOnlyMember = `"qiao-locks-only":true`
+
+// WithLocksOnly marks the application data of an XA branch that has only read. It must be a JSON object with a member.
+func WithLocksOnly(applicationData string) string {
+	return strings.TrimSuffix(applicationData, "}") + "," + locksOnlyMember + "}"
+}
+
+// LocksOnly reports whether a branch has LocksOnlyData, or the mark of WithLocksOnly.
 func LocksOnly(applicationData string) bool {
-	return strings.Contains(applicationData, `"qiao-locks-only":true`)
+	return strings.Contains(applicationData, locksOnlyMember)
 }

@@ -109,6 +109,17 @@ const (
 // String encodes r for a reply.
 func (r Receipt) String() string { return r.encode(replyRoom) }
 
+// Within is String for a reply that has room for only so many bytes. The first words are kept in any case.
+func (r Receipt) Within(room int) string {
+	const (
+		// overrun is what encode may add once the room is nearly full: a scope or a usual path, and the sum.
+		overrun = 40
+		// least leaves room for the id, and the path and scope that a provisional receipt needs.
+		least = 48
+	)
+	return r.encode(min(max(room-overrun, least), replyRoom))
+}
+
 // encode leaves out the unverified paths that do not fit. That can cause a needless mismatch, but cannot hide one.
 func (r Receipt) encode(room int) string {
 	text := strconv.AppendInt(make([]byte, 0, 64), r.Transaction, 10)

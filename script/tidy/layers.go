@@ -225,7 +225,7 @@ func Packages() []Package {
 			[]string{"client/internal/remoting", "client/rocketmq/internal/tunnel", "internal/certs", "internal/loopback"}},
 		{"client/sentinel", false, "flow control of global transactions with Sentinel, and where its rules come from; a module of its own",
 			[]string{"tm", "client/centre"}},
-		{"client/connect", false, "carries the transaction over Connect; a module of its own", []string{"client/carry"}},
+		{"client/connect", false, "carries the transaction over Connect; a module of its own", []string{"client/internal/httpreply"}},
 		{"client/pixiu", false, "a filter for the gateway Pixiu, which begins, decides and forwards transactions; a module of its own",
 			[]string{"tm", "client/http"}},
 		{"client/pixiu/gateway", false, "Pixiu with this filter", []string{"client", "client/pixiu"}},

@@ -133,7 +133,8 @@ func compare(s *storage.State, r *ext.Receipt) *Mismatch {
 
 // hasWork reports whether a commit would keep a change that the branch has made.
 func hasWork(b *storage.Branch) bool {
-	return !nothingToDo(b) && !(b.Type == protocol.TypeAT && ext.LocksOnly(b.ApplicationData))
+	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // that of other types is the application's
+	return !nothingToDo(b) && !(ownData && ext.LocksOnly(b.ApplicationData))
 }
 
 // maxSearch bounds the steps of hasSubset. It suffices for any subset of 16 ids, and for all but two of 300.

@@ -63,6 +63,9 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 }
 
 func setReceipt(header http.Header, key, receipt string) {
+	if key != trailerKey {
+		receipt = Fit(receipt, header)
+	}
 	if receipt != "" {
 		header[key] = []string{receipt}
 	}
