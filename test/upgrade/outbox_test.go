@@ -1,0 +1,52 @@
+package upgrade
+
+import (
+	"context"
+	"database/sql"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/outbox"
+)
+
+// A message that a release left in the outbox is sent, and one that its inbox had applied is not applied again.
+func TestOutboxesAreRelayed(t *testing.T) {
+	const file = "outbox.db"
+	want := outbox.Message{ID: "m1", Topic: "orders", Key: "帽子", Headers: map[string]string{"tenant": "acme"}, Body: []byte{0, 0xff}}
+	apply := func(t *testing.T, db *sql.DB) bool {
+		inbox, err := outbox.OpenInbox(t.Context(), db, "sqlite", "points")
+		require.NoError(t, err)
+		applied, err := inbox.Apply(t.Context(), "m0", func(*sql.Tx) error { return nil })
+		require.NoError(t, err)
+		return applied
+	}
+	eachSample(t, file, func(t *testing.T, dir string, snapshot func()) {
+		db := openSQLite(t, dir, file)
+		require.NoError(t, datasource.CreateUndoTable(t.Context(), db, datasource.SQLite))
+		require.NoError(t, outbox.CreateTables(t.Context(), db, "sqlite"))
+		require.NoError(t, outbox.CreateInboxTable(t.Context(), db, "sqlite"))
+		out, err := outbox.Open(t.Context(), db, "sqlite")
+		require.NoError(t, err)
+		require.NoError(t, out.Put(t.Context(), db, want))
+		require.True(t, apply(t, db))
+		snapshot()
+	}, func(t *testing.T, dir string) {
+		db := openSQLite(t, dir, file)
+		require.False(t, apply(t, db))
+		out, err := outbox.Open(t.Context(), db, "sqlite")
+		require.NoError(t, err)
+		sent := make(chan []outbox.Message, 1)
+		relay, err := outbox.StartRelay(out, outbox.RelayConfig{Send: func(_ context.Context, messages []outbox.Message) error {
+			sent <- messages
+			return nil
+		}})
+		require.NoError(t, err)
+		defer relay.Close()
+		got := <-sent
+		require.Len(t, got, 1)
+		want.Created = got[0].Created
+		require.Equal(t, want, got[0])
+	})
+}
