@@ -24,8 +24,8 @@ var incompatibleChanges = []string{
 type expectations struct {
 	Differences []difference
 	LeftOut     []omission `yaml:"left-out"`
-	// Reworded has, for each package, old parts of messages and their present wording. They are replaced
-	// in the tests, whose other assertions thus stay in force.
+	// Reworded has, for each package, old parts of messages and their present wording, or inputs that a correction
+	// has made valid and ones that are still invalid. They are replaced in the tests, whose other assertions thus stay in force.
 	Reworded map[string]map[string]string
 	// Shared has the present path of each internal package whose state or types the tests share with the product.
 	// They get the release's own copy of any other, wherever that has moved since.

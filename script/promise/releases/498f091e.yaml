@@ -1,10 +1,6 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
   - package: cmd/qiao
-    tests: [TestAServerFollowsItsFile]
-    output: 'retry-max:'
-    corrects: a duration such as "1 hour" was refused
-  - package: cmd/qiao
     tests: [TestUndoTableRefusesWhatItCannotUse]
     output: 'add --driver pgx'
     corrects: a URL of PostgreSQL was refused without --driver
@@ -58,6 +54,8 @@ differences:
     corrects: SetRollbackOnly reported an effect after the commit had been requested
 
 reworded:
+  cmd/qiao:
+    "retry-max: 1 hour": "retry-max: an hour" # the first was refused; the test would wait minutes for that
   saga/statelang:
     "IntervalSeconds: want a number from 0 to 1e9": 'IntervalSeconds: "1" is a string; want a number from 0 to 1e9, without quotes'
 
