@@ -265,6 +265,7 @@ func Packages() []Package {
 		{"test/failover", false, "has the nodes, links and disks of a cluster fail under load; measures, and checks the books",
 			[]string{"client", "samples/shop/play", "storage/disk"}},
 		{"test/sharding", false, "tests behind Arana and ShardingSphere-Proxy", nil},
+		{"test/commands", false, "tests that commands give the same JSON values and exit codes as those of a release", nil},
 		{"test/upgrade", false, "tests that this version supports everything that earlier releases offered and stored", nil},
 		{"script/promise", false, "runs the black-box tests of earlier releases against this code", []string{"internal/testing/supported"}},
 		{"internal/testing/supported", false, "lists the packages and releases that the compatibility promise covers", nil},

@@ -22,6 +22,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 )
 
 var (
@@ -79,19 +80,14 @@ func buildService(t *testing.T, commit string) string {
 		return self
 	}
 	tree := t.TempDir()
-	run := func(dir string, command ...string) {
-		cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
-		cmd.Dir = dir
-		out, err := cmd.CombinedOutput()
-		require.NoError(t, err, "%s\n%s", command, out)
-	}
-	run("../..", "git", "archive", "--output", filepath.Join(tree, "tree.tar"), commit)
-	run(tree, "tar", "-xf", "tree.tar")
+	require.NoError(t, supported.Extract(t.Context(), "../..", commit, tree))
 	source, err := os.ReadFile("service_test.go")
 	require.NoError(t, err)
 	source = append(source, "func TestNoRegressions(t *testing.T) { serve(t) }\n"...)
 	require.NoError(t, os.WriteFile(filepath.Join(tree, "service_test.go"), source, 0o600))
-	run(tree, "go", "test", "-c", "-trimpath", "-vet=off", "-o", "service.test", "service_test.go")
+	build := exec.CommandContext(t.Context(), "go", "-C", tree, "test", "-c", "-trimpath", "-vet=off", "-o", "service.test", "service_test.go")
+	out, err := build.CombinedOutput()
+	require.NoError(t, err, "%s", out)
 	return filepath.Join(tree, "service.test")
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/testing/supported"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -24,9 +25,8 @@ func buildRelease(t *testing.T) programs {
 		return programs{}
 	}
 	tree := t.TempDir()
+	require.NoError(t, supported.Extract(t.Context(), "../..", *release, tree))
 	for _, command := range [][]string{
-		{"git", "-C", "../..", "archive", "--output", filepath.Join(tree, "tree.tar"), *release},
-		{"tar", "-C", tree, "-xf", filepath.Join(tree, "tree.tar")},
 		{"go", "-C", tree, "build", "-trimpath", "./cmd/qiao"},
 		{"go", "-C", tree, "test", "-c", "-trimpath", "-vet=off", "./test/history"},
 	} {

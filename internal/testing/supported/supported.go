@@ -2,8 +2,10 @@
 package supported
 
 import (
+	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"regexp"
@@ -35,13 +37,27 @@ func Listed(root, heading string) (dirs []string, err error) {
 	return dirs, nil
 }
 
+// ReleasesDir has a directory for each release, with what it offered.
+const ReleasesDir = "test/upgrade/testdata/releases"
+
 // Releases returns the commits of the releases whose programs must keep working.
 func Releases(root string) (commits []string, err error) {
-	entries, err := os.ReadDir(filepath.Join(root, "test/upgrade/testdata/releases"))
+	entries, err := os.ReadDir(filepath.Join(root, ReleasesDir))
 	for _, entry := range entries {
 		commits = append(commits, entry.Name())
 	}
 	return commits, err
+}
+
+// Extract writes the files of a commit of the repository at root into the directory tree.
+func Extract(ctx context.Context, root, commit, tree string) error {
+	archive := filepath.Join(tree, "tree.tar")
+	for _, command := range [][]string{{"git", "-C", root, "archive", "--output", archive, commit}, {"tar", "-C", tree, "-xf", archive}} {
+		if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+			return fmt.Errorf("extract %s (a shallow clone needs git fetch --unshallow): %w\n%s", commit, err, out)
+		}
+	}
+	return os.Remove(archive)
 }
 
 // ModuleOf returns the directory of the module that contains dir. Both are relative to root.

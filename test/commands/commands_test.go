@@ -1,0 +1,101 @@
+//go:build unix
+
+package commands
+
+import (
+	"flag"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/supported"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+const root = "../.."
+
+var (
+	release   = flag.String("release", "", "`commit` of the release with which TestCommands compares the working tree")
+	candidate = flag.String("candidate", "", "`commit` that takes the place of the working tree")
+	verbose   = flag.Bool("transcript", false, "log the output of every command")
+)
+
+// notCompared are the commands with --json that the scenario does not run.
+var notCompared = []string{
+	"bench", "bench app", // they print measurements
+	"cluster add", "cluster remove", "cluster replace", "cluster transfer", // they need a cluster
+	"frame proxy", "gen tcc", "migrate", "new service", "store import", // they work on inputs of other programs
+}
+
+func TestCommands(t *testing.T) {
+	if *release == "" {
+		testenv.LeftTo(t, "make promise")
+	}
+	flags := flagsOfRelease(t)
+	// Both versions call the same participant, because the ID of a problem depends on its address.
+	participant := httptest.NewServer(participantHandler())
+	defer participant.Close()
+	record := func(name, commit string) []result {
+		var results []result
+		played := t.Run(name, func(t *testing.T) {
+			s := newScenario(t, buildProgram(t, commit), participant.URL)
+			s.play(flags)
+			results = s.results
+		})
+		require.True(t, played)
+		return results
+	}
+	was := record("release", *release)
+	now := record("present", *candidate)
+	require.Len(t, now, len(was))
+
+	for command := range flags {
+		ran := slices.ContainsFunc(was, func(r result) bool { return strings.HasPrefix(r.line+" ", command+" ") })
+		if slices.Contains(flags[command], "--json") && !ran && !slices.Contains(notCompared, command) {
+			t.Errorf("add qiao %s to the scenario", command)
+		}
+	}
+	c := newComparison(was)
+	for i := range was {
+		t.Run(was[i].stage+"/"+was[i].line, func(t *testing.T) {
+			// Each is an assertion of its own, so that a listed correction hides no other difference.
+			for _, difference := range c.differences(was[i], now[i]) {
+				assert.Fail(t, difference)
+			}
+		})
+	}
+}
+
+// flagsOfRelease returns the flags of each command.
+func flagsOfRelease(t *testing.T) map[string][]string {
+	offers, err := os.ReadFile(filepath.Join(root, supported.ReleasesDir, *release, "offers.txt"))
+	require.NoError(t, err)
+	flags := map[string][]string{}
+	for line := range strings.Lines(string(offers)) {
+		command, rest, isLong := strings.Cut(line, " --")
+		command, isFlag := strings.CutPrefix(command, "flag qiao ")
+		if isFlag && isLong {
+			flags[command] = append(flags[command], "--"+strings.Fields(rest)[0])
+		}
+	}
+	return flags
+}
+
+// buildProgram returns the qiao of a commit or, without one, of the working tree.
+func buildProgram(t *testing.T, commit string) string {
+	if commit == "" {
+		return testenv.QiaoProgram(t)
+	}
+	tree := t.TempDir()
+	require.NoError(t, supported.Extract(t.Context(), root, commit, tree))
+	out, err := exec.CommandContext(t.Context(), "go", "-C", tree, "build", "-trimpath", "./cmd/qiao").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	return filepath.Join(tree, "qiao")
+}

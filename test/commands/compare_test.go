@@ -1,0 +1,204 @@
+//go:build unix
+
+package commands
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// result is the outcome of one command line.
+type result struct {
+	stage, line string
+	exitCode    int
+	// output has the JSON values that were printed.
+	output []any
+}
+
+// unstableMembers hold measurements or opaque codes. Only their presence is compared.
+var unstableMembers = []string{"beginTimes", "bytes", "confirm", "millis", "next", "revision", "seconds"}
+
+// buildMembers describe a build, and depend on whether it was made in a clone.
+var buildMembers = []string{"commit", "modified", "version"}
+
+// unstableTexts differ between two runs of one program. They are replaced in this order.
+var unstableTexts = []struct {
+	pattern     *regexp.Regexp
+	placeholder string
+}{
+	{regexp.MustCompile(`version (\(devel\)|v\d[^\s,;]*)`), "version <version>"},
+	{regexp.MustCompile(`\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)?`), "<time>"},
+	{regexp.MustCompile(`\b(\d+(\.\d+)?(ms|s|m|h))+\b`), "<duration>"},
+	{regexp.MustCompile(`127\.0\.0\.1:\d+`), "<address>"},
+	{regexp.MustCompile(`\b[0-9a-f]{12,}\b|[A-Z2-7]{26,}`), "<id>"},
+}
+
+// parseOutput decodes a sequence of JSON values, and replaces what is unstable in them. labels names the known ids.
+func parseOutput(text string, labels *strings.Replacer) ([]any, error) {
+	values := []any{}
+	decoder := json.NewDecoder(strings.NewReader(text))
+	decoder.UseNumber()
+	for decoder.More() {
+		var value any
+		if err := decoder.Decode(&value); err != nil {
+			return nil, err
+		}
+		values = append(values, normalize(value, labels))
+	}
+	return values, nil
+}
+
+func normalize(value any, labels *strings.Replacer) any {
+	switch v := value.(type) {
+	case map[string]any:
+		for _, name := range buildMembers {
+			delete(v, name)
+		}
+		for name := range v {
+			v[name] = normalize(v[name], labels)
+			if slices.Contains(unstableMembers, name) {
+				v[name] = "<unstable>"
+			}
+		}
+	case []any:
+		for i := range v {
+			v[i] = normalize(v[i], labels)
+		}
+	case string:
+		return normalizeText(v, labels)
+	case json.Number:
+		return number(normalizeText(v.String(), labels))
+	}
+	return value
+}
+
+// number is the text of a JSON number, which differs from a string with the same text.
+type number string
+
+func normalizeText(text string, labels *strings.Replacer) string {
+	text = labels.Replace(text)
+	for _, u := range unstableTexts {
+		text = u.pattern.ReplaceAllLiteralString(text, u.placeholder)
+	}
+	return text
+}
+
+// comparison finds the differences that a script of the release would notice.
+type comparison struct {
+	// printed has the path, without indexes, of each member that the release has printed anywhere. Any other member is
+	// new. One of these that appears in another place has changed from its omitted zero value.
+	printed map[string]bool
+}
+
+func newComparison(release []result) comparison {
+	c := comparison{printed: map[string]bool{}}
+	for _, r := range release {
+		c.notePrinted("", r.output)
+	}
+	return c
+}
+
+func (c comparison) notePrinted(path string, value any) {
+	c.printed[path] = true
+	switch v := value.(type) {
+	case map[string]any:
+		for name, member := range v {
+			c.notePrinted(path+"."+name, member)
+		}
+	case []any:
+		for _, element := range v {
+			c.notePrinted(path, element)
+		}
+	}
+}
+
+func (c comparison) differences(was, now result) []string {
+	found := c.compare("", was.output, now.output)
+	if was.exitCode != now.exitCode {
+		found = append(found, fmt.Sprintf("the exit code was %d, is %d", was.exitCode, now.exitCode))
+	}
+	return found
+}
+
+var index = regexp.MustCompile(`\[\d+\]`)
+
+func (c comparison) compare(path string, was, now any) (found []string) {
+	switch was := was.(type) {
+	case map[string]any:
+		if now, ok := now.(map[string]any); ok {
+			return c.compareObjects(path, was, now)
+		}
+	case []any:
+		if now, ok := now.([]any); ok && len(now) == len(was) {
+			for i := range was {
+				found = append(found, c.compare(fmt.Sprintf("%s[%d]", path, i), was[i], now[i])...)
+			}
+			return found
+		}
+	default:
+		if was == now {
+			return nil
+		}
+	}
+	return []string{fmt.Sprintf("output%s was %s, is %s", path, describe(was), describe(now))}
+}
+
+func (c comparison) compareObjects(path string, was, now map[string]any) (found []string) {
+	for _, name := range slices.Sorted(maps.Keys(was)) {
+		if value, ok := now[name]; ok {
+			found = append(found, c.compare(path+"."+name, was[name], value)...)
+		} else {
+			found = append(found, fmt.Sprintf("output%s.%s was %s, is absent", path, name, describe(was[name])))
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(now)) {
+		if _, ok := was[name]; !ok && c.printed[index.ReplaceAllString(path, "")+"."+name] {
+			found = append(found, fmt.Sprintf("output%s.%s was absent, is %s", path, name, describe(now[name])))
+		}
+	}
+	return found
+}
+
+func describe(value any) string {
+	switch v := value.(type) {
+	case []any:
+		return fmt.Sprintf("a list of %d: %.1000s", len(v), fmt.Sprint(v))
+	case string:
+		return fmt.Sprintf("%q", v)
+	}
+	return fmt.Sprint(value)
+}
+
+func TestWhatCountsAsADifference(t *testing.T) {
+	parse := func(text string) result {
+		output, err := parseOutput(text, strings.NewReplacer("tc:1:7", "<first>", "tc:2:8", "<first>", "tc:2:9", "<second>"))
+		require.NoError(t, err)
+		return result{output: output}
+	}
+	for _, c := range []struct{ was, now, want string }{
+		{`{"xid":"tc:1:7"}`, `{"xid":"tc:2:8"}`, ""},
+		{`{"xid":"tc:1:7"}`, `{"xid":"tc:2:9"}`, `output[0].xid was "<first>", is "<second>"`},
+		{`"2026-01-31T14:00:00Z, 2s ago at 127.0.0.1:1"`, `"2027-02-01T01:02:03.4+08:00, 1m3s ago at 127.0.0.1:22"`, ""},
+		{`{"next":"a"}`, `{"next":"b"}`, ""},
+		{`{"next":"a"}`, `{}`, `output[0].next was "<unstable>", is absent`},
+		{`{"n":1}`, `{"n":1,"new":2}`, ""},
+		{`{"n":1}`, `{"n":"1"}`, `output[0].n was 1, is "1"`},
+		{`{"items":[]}`, `{"items":null}`, "output[0].items was a list of 0: [], is <nil>"},
+		{`{"items":[1]}`, `{"items":[]}`, "output[0].items was a list of 1: [1], is a list of 0: []"},
+		{`[{"more":true},{}]`, `[{"more":true},{"more":true}]`, "output[0][1].more was absent, is true"},
+		{`1`, `1 2`, "output was a list of 1: [1], is a list of 2: [1 2]"},
+	} {
+		was := parse(c.was)
+		found := newComparison([]result{was}).differences(was, parse(c.now))
+		assert.Equal(t, c.want, strings.Join(found, "\n"), "%s and %s", c.was, c.now)
+	}
+	assert.Equal(t, []string{"the exit code was 0, is 1"}, newComparison(nil).differences(result{}, result{exitCode: 1}))
+}
