@@ -5,22 +5,37 @@ package main
 import (
 	"context"
 	"slices"
+	"strconv"
 	"strings"
 )
 
-// comparison is the package of the working tree that runs generated cases on a release and on the present code.
-const comparison = "test/differential"
-
-// comparisonWith returns the suite that does so.
-func comparisonWith(commit string) *suite {
-	return &suite{Package: comparison, Commit: commit, tree: ".", tests: []string{"TestNoRegressions"}, args: []string{"-release", commit}}
+// comparisons returns the suites of the working tree that give the same input to a release and to the present code.
+func comparisons(commit string) []*suite {
+	args := []string{"-release", commit}
+	return []*suite{
+		{Package: "test/commands", Commit: commit, tree: workingTree, tests: []string{"TestCommands"}, args: args},
+		// A case that is slow counts as wrong.
+		{Package: "test/differential", Commit: commit, tree: workingTree, tests: []string{"TestNoRegressions"}, args: args, alone: true},
+	}
 }
 
-// lastRelease returns the release that descends from all others.
-func lastRelease(ctx context.Context, commits []string) (string, error) {
-	out, err := output(command(ctx, ".", "git", append([]string{"merge-base", "--independent"}, commits...)...))
-	if i := slices.IndexFunc(commits, func(commit string) bool { return strings.HasPrefix(string(out), commit) }); i >= 0 {
-		return commits[i], err
+const workingTree = "."
+
+func (s *suite) isComparison() bool { return s.tree == workingTree }
+
+// sortReleases sorts commits by their place in the history, the last one first.
+func sortReleases(ctx context.Context, commits []string) error {
+	ancestors := map[string]int{}
+	for _, commit := range commits {
+		out, err := output(command(ctx, ".", "git", "rev-list", "--count", commit))
+		if err != nil {
+			return err
+		}
+		ancestors[commit], err = strconv.Atoi(strings.TrimSpace(string(out)))
+		if err != nil {
+			return err
+		}
 	}
-	return "", err
+	slices.SortFunc(commits, func(a, b string) int { return ancestors[b] - ancestors[a] })
+	return nil
 }

@@ -23,8 +23,9 @@ import (
 )
 
 const usage = `Runs each release's own black-box tests, examples and samples against the working tree.
-It fails if the results differ from script/promise/releases/COMMIT.yaml. The package
-test/differential runs the same generated cases on the last release and on the working tree.
+It fails if the results differ from script/promise/releases/COMMIT.yaml. A test that several
+releases have unchanged runs once. Two packages compare the last release with the working tree:
+test/differential runs generated SQL, and test/commands the commands with --json.
 
 Usage, at the root of a clone with its history:
   go run ./script/promise [flags]
@@ -32,7 +33,8 @@ Usage, at the root of a clone with its history:
 Examples:
   make promise
   make promise PROMISE='--release 684ec48 --package tm,rm/...'
-  make promise PROMISE='--package test/differential'
+  make promise PROMISE='--package test/commands'
+  make integration && make promise PROMISE=--changed-only
 
 Flags:
 `
@@ -40,6 +42,7 @@ Flags:
 type options struct {
 	releases, packages      []string
 	jobs                    int
+	changedOnly             bool
 	compileOnly, keep, json bool
 }
 
@@ -48,6 +51,7 @@ func main() {
 	pflag.StringSliceVar(&o.releases, "release", nil, "only the releases with these `commits`")
 	pflag.StringSliceVar(&o.packages, "package", nil, "only these `packages`, such as tm or saga/...")
 	pflag.IntVar(&o.jobs, "jobs", runtime.NumCPU()+2, "how many packages run at once")
+	pflag.BoolVar(&o.changedOnly, "changed-only", false, "leave out the tests that the working tree has unchanged, which make integration runs")
 	pflag.BoolVar(&o.compileOnly, "compile-only", false, "compile the tests without running them")
 	pflag.BoolVar(&o.keep, "keep", false, "keep the temporary trees, to repeat a test there with go test")
 	pflag.BoolVar(&o.json, "json", false, "print a line of JSON for each package, then one for each release")
@@ -102,7 +106,7 @@ func run(ctx context.Context, o options) error {
 	return nil
 }
 
-// prepare builds the tree of each selected release below scratch.
+// prepare builds the tree of each selected release below scratch, the last release first.
 func prepare(ctx context.Context, scratch string, o options) (releases []*release, err error) {
 	known, err := supported.Releases(".")
 	if err != nil {
@@ -113,8 +117,7 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 			return nil, fmt.Errorf("unknown release %q: want %s", commit, strings.Join(known, " or "))
 		}
 	}
-	last, err := lastRelease(ctx, known)
-	if err != nil {
+	if err := sortReleases(ctx, known); err != nil {
 		return nil, fmt.Errorf("find the releases in the history (a shallow clone needs git fetch --unshallow): %w", err)
 	}
 	unmatched := slices.Clone(o.packages)
@@ -122,12 +125,12 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 		if len(o.releases) > 0 && !slices.Contains(o.releases, commit) {
 			continue
 		}
-		r, err := checkOut(ctx, commit, filepath.Join(scratch, commit), o.packages)
-		if err != nil {
-			return nil, fmt.Errorf("release %s: %w", commit, err)
+		r := &release{Commit: commit}
+		if commit == known[0] {
+			r.Suites = comparisons(commit)
 		}
-		if commit == last && (len(o.packages) == 0 || matchPackage(comparison, o.packages...)) {
-			r.Suites = append(r.Suites, comparisonWith(commit))
+		if err := r.checkOut(ctx, filepath.Join(scratch, commit), o.packages); err != nil {
+			return nil, fmt.Errorf("release %s: %w", commit, err)
 		}
 		for _, s := range r.Suites {
 			unmatched = slices.DeleteFunc(unmatched, func(pattern string) bool { return matchPackage(s.Package, pattern) })
@@ -137,5 +140,5 @@ func prepare(ctx context.Context, scratch string, o options) (releases []*releas
 	if len(unmatched) > 0 {
 		return nil, fmt.Errorf("%s has no black-box tests: name a sample or a package of docs/packages.md", unmatched[0])
 	}
-	return releases, nil
+	return releases, leaveOutDuplicates(releases, o.changedOnly)
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -159,6 +160,7 @@ func TestOldTestsRunAgainstThePresentCode(t *testing.T) {
 	releases, err := prepare(t.Context(), t.TempDir(), options{})
 	require.NoError(t, err)
 	var out strings.Builder
+	releases[0].Suites = slices.DeleteFunc(releases[0].Suites, (*suite).isComparison)
 	runner{jobs: 1, report: report{w: &out}}.runAll(t.Context(), releases)
 	require.True(t, releases[0].failed())
 	assert.Regexp(t, `(?s)FAIL v1 b .*undefined: b.Gone.*FAIL v1 samples/s .*undefined: b.Gone`, out.String())

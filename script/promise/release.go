@@ -30,32 +30,31 @@ type release struct {
 }
 
 // checkOut builds the release's tree and selects the tests of the given packages, or of all.
-func checkOut(ctx context.Context, commit, tree string, packages []string) (*release, error) {
-	stem := "script/promise/releases/" + commit
+func (r *release) checkOut(ctx context.Context, tree string, packages []string) error {
+	stem := "script/promise/releases/" + r.Commit
 	text, err := os.ReadFile(stem + ".yaml")
 	if err != nil {
-		return nil, err
+		return err
 	}
 	expected, err := parseExpectations(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s.yaml: %w", stem, err)
+		return fmt.Errorf("%s.yaml: %w", stem, err)
 	}
 	offered, err := supported.Packages(".")
 	if err != nil {
-		return nil, err
+		return err
 	}
-	files, err := combine(ctx, commit, tree, expected.Shared)
+	files, err := combine(ctx, r.Commit, tree, expected.Shared)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if err := applyPatch(ctx, tree, stem+".patch"); err != nil {
-		return nil, err
+		return err
 	}
 	selected := func(dir string) bool { return len(packages) == 0 || matchPackage(dir, packages...) }
-	r := &release{Commit: commit}
 	for dir, messages := range expected.Reworded {
 		if err := reword(tree, files, dir, messages); err != nil {
-			return nil, err
+			return err
 		}
 		if selected(dir) {
 			r.Reworded += len(messages)
@@ -65,7 +64,7 @@ func checkOut(ctx context.Context, commit, tree string, packages []string) (*rel
 		dir := path.Dir(name)
 		tests, external, err := declaredTests(filepath.Join(tree, name))
 		if err != nil {
-			return nil, err
+			return err
 		}
 		// A sample is a user's program, so all its tests see Qiao from outside.
 		blackBox := matchPackage(dir, "samples/...") ||
@@ -79,14 +78,14 @@ func checkOut(ctx context.Context, commit, tree string, packages []string) (*rel
 			r.WhiteBox += len(tests)
 		}
 		if err := os.Remove(filepath.Join(tree, name)); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	if err := r.expect(expected); err != nil {
-		return nil, fmt.Errorf("%s.yaml: %w", stem, err)
+		return fmt.Errorf("%s.yaml: %w", stem, err)
 	}
 	r.Suites = slices.DeleteFunc(r.Suites, func(s *suite) bool { return !selected(s.Package) })
-	return r, nil
+	return nil
 }
 
 // isSupportFile reports whether a release's file is the source of neither a test nor a sample.

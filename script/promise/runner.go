@@ -39,11 +39,11 @@ func (r runner) runAll(ctx context.Context, releases []*release) {
 	done := 0
 	var group errgroup.Group
 	group.SetLimit(r.jobs)
-	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.Package == comparison }); i >= 0 {
+	if i := slices.IndexFunc(suites, func(s *suite) bool { return s.alone }); i >= 0 {
 		suites = slices.Concat(suites[:i], suites[i+1:], suites[i:i+1])
 	}
 	for _, s := range suites {
-		if s.Package == comparison { // it runs last and alone, since a case that is slow counts as wrong
+		if s.alone {
 			_ = group.Wait()
 		}
 		group.Go(func() error {

@@ -23,6 +23,7 @@ type suite struct {
 	args        []string // of go test
 	differences []difference
 	omitted     bool // as a whole
+	alone       bool // it runs last, and with no other
 }
 
 // note says something about a test or, if Test is empty, about its package.

@@ -1,0 +1,65 @@
+//go:build unix
+
+package main
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// leaveOutDuplicates leaves out each test that a later release has unchanged or, with changedOnly, the working tree.
+// It is still compiled. The releases are in order, the last one first.
+func leaveOutDuplicates(releases []*release, changedOnly bool) error {
+	type test struct {
+		dir string
+		fingerprint
+	}
+	reasons := map[test]string{}
+	for _, r := range releases {
+		for _, s := range r.Suites {
+			// A sample's tests are about the release's own copy of the sample.
+			if s.omitted || s.isComparison() || matchPackage(s.Package, "samples/...") {
+				continue
+			}
+			if changedOnly {
+				present, err := fingerprints(s.Package)
+				if err != nil {
+					return err
+				}
+				for _, f := range present {
+					reasons[test{s.Package, f}] = "unchanged in the working tree"
+				}
+			}
+			own, err := fingerprints(filepath.Join(s.tree, s.Package))
+			if err != nil {
+				return err
+			}
+			var kept []string
+			for _, name := range s.tests {
+				f, ok := own[name]
+				switch reason := reasons[test{s.Package, f}]; {
+				case !ok || s.hasDifference(name):
+					kept = append(kept, name)
+				case reason == "":
+					kept = append(kept, name)
+					reasons[test{s.Package, f}] = "unchanged in " + r.Commit
+				default:
+					s.LeftOut = append(s.LeftOut, note{name, reason})
+				}
+			}
+			s.tests = kept
+		}
+	}
+	return nil
+}
+
+// hasDifference reports whether a difference is listed for a top-level test or one of its subtests.
+func (s *suite) hasDifference(test string) bool {
+	return slices.ContainsFunc(s.differences, func(d difference) bool {
+		return slices.ContainsFunc(d.Tests, func(pattern string) bool {
+			topLevel, _, _ := strings.Cut(pattern, "/")
+			return matchTest(test, topLevel)
+		})
+	})
+}

@@ -1,0 +1,155 @@
+//go:build unix
+
+package main
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/scanner"
+	"go/token"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// fingerprint identifies the source of a test and of all that it may use in its package's test files.
+type fingerprint [sha256.Size]byte
+
+var (
+	word = regexp.MustCompile(`[A-Za-z_]\w*`)
+	// readsFiles matches source whose meaning depends on files, which may differ between releases.
+	readsFiles = regexp.MustCompile(`testdata|\.\./|"\.\."|_test\.go|go:embed`)
+)
+
+// fingerprints returns the fingerprint of each test in a directory, except those that read files of their release.
+func fingerprints(dir string) (map[string]fingerprint, error) {
+	packages, err := readTestFiles(dir)
+	if err != nil {
+		return nil, err
+	}
+	found := map[string]fingerprint{}
+	for _, d := range packages {
+		for name := range d {
+			if !testFunction.MatchString(name) && !strings.HasPrefix(name, "Example") {
+				continue
+			}
+			var sources []string
+			stable := true
+			for decl := range d.reachableFrom(name, "TestMain", "init") {
+				sources = append(sources, decl.source)
+				stable = stable && !decl.readsFiles
+			}
+			if stable {
+				slices.Sort(sources)
+				found[name] = sha256.Sum256([]byte(name + strings.Join(sources, "\n")))
+			}
+		}
+	}
+	return found, nil
+}
+
+type declaration struct {
+	source string
+	// mentions has every word, even those in strings: a test may run another in a child process.
+	mentions   []string
+	readsFiles bool
+}
+
+// declarations are those of a package, by the name through which they are reached.
+type declarations map[string][]*declaration
+
+// reachableFrom returns the named declarations, and transitively those that they mention.
+func (d declarations) reachableFrom(names ...string) map[*declaration]bool {
+	reached := map[*declaration]bool{}
+	for i := 0; i < len(names); i++ {
+		for _, decl := range d[names[i]] {
+			if !reached[decl] {
+				reached[decl] = true
+				names = append(names, decl.mentions...)
+			}
+		}
+	}
+	return reached
+}
+
+// readTestFiles returns the declarations of a directory's test files, by their package.
+func readTestFiles(dir string) (map[string]declarations, error) {
+	names, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	if err != nil {
+		return nil, err
+	}
+	packages := map[string]declarations{}
+	for _, name := range names {
+		source, err := os.ReadFile(name)
+		if err != nil {
+			return nil, err
+		}
+		files := token.NewFileSet()
+		file, err := parser.ParseFile(files, name, source, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil {
+			return nil, err
+		}
+		if packages[file.Name.Name] == nil {
+			packages[file.Name.Name] = declarations{}
+		}
+		d := packages[file.Name.Name]
+		start := file.Name.End() // of the next declaration, with its directives
+		for _, decl := range file.Decls {
+			text := source[files.Position(start).Offset:files.Position(decl.End()).Offset]
+			start = decl.End()
+			for _, name := range namesOf(decl) {
+				source := tokens(text, strings.HasPrefix(name, "Example"))
+				d[name] = append(d[name], &declaration{source, word.FindAllString(source, -1), readsFiles.MatchString(source)})
+			}
+		}
+	}
+	return packages, nil
+}
+
+// namesOf returns the names through which a declaration is reached.
+func namesOf(decl ast.Decl) (names []string) {
+	switch decl := decl.(type) {
+	case *ast.FuncDecl:
+		if decl.Recv == nil || !decl.Name.IsExported() {
+			return []string{decl.Name.Name}
+		}
+		// Another package may call an exported method through an interface, so it belongs to its type.
+		for node := range ast.Preorder(decl.Recv.List[0].Type) {
+			if name, ok := node.(*ast.Ident); ok {
+				return []string{name.Name}
+			}
+		}
+	case *ast.GenDecl:
+		for _, spec := range decl.Specs {
+			switch spec := spec.(type) {
+			case *ast.TypeSpec:
+				names = append(names, spec.Name.Name)
+			case *ast.ValueSpec:
+				for _, name := range spec.Names {
+					names = append(names, name.Name)
+				}
+			}
+		}
+	}
+	return names
+}
+
+// tokens returns source without its layout. Of the comments it keeps directives, and all of an example.
+func tokens(source []byte, example bool) string {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(source)), source, nil, scanner.ScanComments)
+	var text strings.Builder
+	for {
+		_, kind, literal := s.Scan()
+		if kind == token.EOF {
+			return text.String()
+		}
+		if kind != token.COMMENT || example || strings.HasPrefix(literal, "//go:") {
+			fmt.Fprintf(&text, "%d %s ", kind, literal)
+		}
+	}
+}
