@@ -156,7 +156,7 @@ func TestAnArgumentNeverBecomesAStatement(t *testing.T) {
 					n.requireNoIntruder(updateNote, []byte(lead+"'"+intrusion))
 					n.requireNoIntruder("SELECT ?", lead+"'"+intrusion)
 					n.requireNoIntruder("SELECT ?, ?", backslash, intrusion)
-					n.requireNoIntruder("SELECT ?, ';#', ?", backslash, "\nINSERT INTO intruder VALUES (1) -- ")
+					n.requireNoIntruder("SELECT ?, ';/*', ?", backslash, "*/ INSERT INTO intruder VALUES (1) -- ")
 					// The driver takes the wrong question mark for the placeholder.
 					n.requireNoIntruder("SELECT '"+backslash+"', '?'", intrusion)
 					n.requireNoIntruder("SELECT 1 AS `"+backtick+"?` -- `", "`"+intrusion)
