@@ -4,8 +4,6 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // This file deals with MySQL's character sets in which the second byte of a character may be ASCII punctuation, such as
@@ -116,7 +114,7 @@ func (s *source) checkCharsetChanges() error {
 
 // changesCharset reports whether a statement may set a character set that is scanned in another way.
 func (s *source) changesCharset(statement span) bool {
-	if s.Dialect != schema.MySQL || !s.word(statement.from, "SET") {
+	if !s.clientCharsets || !s.word(statement.from, "SET") {
 		return false
 	}
 	for i := statement.from; i < statement.to; i++ {

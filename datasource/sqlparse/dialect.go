@@ -39,6 +39,8 @@ type dialect struct {
 	procedural, updatesJoins bool
 	// pipesAreOr: || may mean OR. backslashEscapes: a backslash in a plain string escapes the next byte.
 	pipesAreOr, backslashEscapes bool
+	// clientCharsets: SET changes the character set in which the rest of a text is scanned.
+	clientCharsets bool
 }
 
 // rule reads a statement from its first word on.

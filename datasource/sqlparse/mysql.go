@@ -52,7 +52,7 @@ var mysql = func() (all [modes]*dialect) {
 			double = quoting(tokenQuoted, '"')
 		}
 		all[mode] = &dialect{
-			Dialect: schema.MySQL, mode: mode, snapshots: true, updatesJoins: true,
+			Dialect: schema.MySQL, mode: mode, snapshots: true, updatesJoins: true, clientCharsets: true,
 			pipesAreOr: true, backslashEscapes: mode&PlainBackslashes == 0,
 			begins: map[byte]func(*scanner) error{
 				'\'': text('\''), '"': double, '`': quoting(tokenQuoted, '`'),
