@@ -27,6 +27,8 @@ type conflicts struct {
 	found, exact map[int]bool
 	// hits are the searches that had a result.
 	hits []plan.Conflict
+	// met has the results by the statement's own rows.
+	met map[int][]image.Row
 }
 
 // conflictQuery selects the number of a search, and list. Each has a SELECT of its own, because an OR might lock the
@@ -51,7 +53,7 @@ func findConflicts(ctx context.Context, s *step, searches []plan.Conflict) (conf
 func searchConflicts(ctx context.Context, s *step, searches []plan.Conflict, lock string) (c conflicts, err error) {
 	d, table := s.dialect, s.Targets[0].Table
 	columns := image.Columns(table)
-	c = conflicts{rows: image.Image{Table: table.FullName()}, found: map[int]bool{}, exact: map[int]bool{}}
+	c = conflicts{rows: image.Image{Table: table.FullName()}, found: map[int]bool{}, exact: map[int]bool{}, met: map[int][]image.Row{}}
 	for chunk := range slices.Chunk(searches, searchesPerQuery) {
 		query := conflictQuery(s, chunk, d.SelectList("", columns), lock)
 		values, err := s.rows.Session.Query(ctx, query.SQL, query.Args...)
@@ -66,6 +68,7 @@ func searchConflicts(ctx context.Context, s *step, searches []plan.Conflict, loc
 		for i, row := range rows.Rows {
 			n, _ := dialect.Int(values[i][0])
 			search := chunk[n]
+			c.met[search.Row] = append(c.met[search.Row], row)
 			if !hit[n] {
 				hit[n], c.hits = true, append(c.hits, search)
 			}

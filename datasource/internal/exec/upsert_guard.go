@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -33,8 +34,13 @@ func guardUpsert(ctx context.Context, s *step, run strategy) (Result, error) {
 		if len(old.rows.Rows) <= locked { // there is another reason, such as equal rows of its own
 			return run(ctx, s)
 		}
+		text := s.request.SQL
+		if locked >= 0 {
+			s.request.SQL = withExistingIDs(s, old)
+		}
 		s.foreseen, locked = &old, len(old.rows.Rows)
 		result, err := run(ctx, s)
+		s.request.SQL = text
 		if s.foreseen = nil; s.changed || !errors.Is(err, errUnforeseen) && !isRefusal(err) {
 			return result, err
 		}
@@ -42,6 +48,43 @@ func guardUpsert(ctx context.Context, s *step, run strategy) (Result, error) {
 			lock = s.dialect.(dialect.UpsertGuard).ForShare()
 		}
 	}
+}
+
+// withExistingIDs returns the text for a further attempt, in which rows that meet a locked row have its AUTO_INCREMENT
+// key. Otherwise InnoDB would first insert them at the end of the primary key again. MySQL has left the failed attempt
+// a gap lock there, so two such statements would deadlock.
+func withExistingIDs(s *step, old conflicts) string {
+	column, replaceable := s.ReplaceableID()
+	ids, unambiguous := old.idsByRow(column)
+	if !replaceable || !unambiguous {
+		return s.request.SQL
+	}
+	st, err := s.dialect.Parse(s.request.SQL, s.tx.conn.state.quoteMode) // the text may have computed values by now
+	if err != nil {
+		return s.request.SQL
+	}
+	text, err := st.WithIntegers(plan.Target{Table: s.Targets[0].Table, Statement: st}.InsertColumns(), column, ids)
+	if err != nil {
+		return s.request.SQL
+	}
+	return text
+}
+
+// idsByRow returns an integer key of the row that each of the statement's own rows meets. It reports false unless they
+// match one to one, since the order of indexes and rows then decides what is updated.
+func (c conflicts) idsByRow(column string) (map[int]int64, bool) {
+	ids := map[int]int64{}
+	for row, met := range c.met {
+		for i, existing := range met {
+			field, _ := existing.Field(column)
+			id, err := strconv.ParseInt(image.KeyText(field.Value), 10, 64)
+			if err != nil || i > 0 && id != ids[row] {
+				return nil, false
+			}
+			ids[row] = id
+		}
+	}
+	return ids, len(ids) > 0 && len(ids) == len(c.rows.Rows)
 }
 
 func (s *step) guardable() bool {

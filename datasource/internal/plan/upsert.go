@@ -71,6 +71,25 @@ func (p Plan) Guardable() bool {
 		!slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Inexact != nil })
 }
 
+// ReplaceableID returns the AUTO_INCREMENT primary key of an upsert that generates all its values, if it has the same
+// effect when a row has the key of the one that it updates.
+func (p Plan) ReplaceableID() (column string, ok bool) {
+	table, st := p.Targets[0].Table, p.Statement
+	if p.Strategy != Upsert || st.Conflict != sqlparse.Change || len(table.PrimaryKey) != 1 || len(table.Triggers) > 0 ||
+		slices.ContainsFunc(p.Conflicts, func(c Conflict) bool { return c.Primary }) {
+		return "", false
+	}
+	for i, name := range st.Set {
+		kind := st.SetTo[i].Kind
+		computed := kind != sqlparse.ValueSame && kind != sqlparse.ValueInserted
+		if computed && len(st.Rows) > 1 && table.IsUnique(name) && !table.IsKey(name) {
+			return "", false // an earlier row may change which one a later row meets
+		}
+	}
+	c, _ := table.Column(table.PrimaryKey[0])
+	return c.Name, c.AutoIncrement
+}
+
 // NewKeys returns the keys of an upsert's rows if it inserts all of them, as for InsertByKeys.
 func (p Plan) NewKeys() (keys [][]any, generated int, err error) { return p.insertedKeys(p.Targets[0]) }
 

@@ -1,0 +1,75 @@
+package at_test
+
+import (
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// awaitLockWaits returns when n statements of the test's database wait for rows.
+func (e *env) awaitLockWaits(n int) {
+	const waits = `SELECT COUNT(*) FROM information_schema.innodb_trx JOIN information_schema.processlist ON id = trx_mysql_thread_id
+		WHERE trx_state = 'LOCK WAIT' AND db = DATABASE()`
+	// The server refreshes that table only after 100 ms without a reader.
+	require.Eventually(e.t, func() bool { return e.dump(waits) == strconv.Itoa(n)+"\n" }, patience, 130*time.Millisecond)
+}
+
+// An INSERT that has met a row in a unique index keeps MySQL's lock on the end of the primary key. Two that ran again
+// as they are would wait for each other there.
+func TestUpsertsOfDifferentKeysThatMeetUnforeseenRows(t *testing.T) {
+	ddl := []string{"CREATE TABLE tag (id INT AUTO_INCREMENT PRIMARY KEY, name VARCHAR(9) UNIQUE, n INT)"}
+	onMySQL(t, settings{}, ddl, func(t *testing.T, e *env) {
+		const adds = " ON DUPLICATE KEY UPDATE n = n + VALUES(n)"
+		for statement, args := range map[string][]any{
+			"INSERT INTO tag (name, n) VALUES ('%s', ?)" + adds:                                   {1},
+			"INSERT INTO tag VALUES (?, '%s', ?)" + adds + ", id = LAST_INSERT_ID(id)":            {nil, 1},
+			"INSERT INTO tag SET id = DEFAULT, name = '%s', n = 1" + adds:                         nil,
+			"INSERT INTO tag (name, n) VALUES ('%[1]s', 1), ('%[1]s%[1]s', 1)" + adds + " -- end": nil,
+		} {
+			for range 3 {
+				e.run("DELETE FROM tag")
+				third, err := e.plain.Begin()
+				require.NoError(t, err)
+				_, err = third.Exec("INSERT INTO tag (name, n) VALUES ('a', 10), ('aa', 10), ('m', 10), ('z', 10), ('zz', 10)")
+				require.NoError(t, err)
+				ended := make(chan error, 2)
+				var xids []string
+				for _, name := range []string{"a", "z"} {
+					ctx, x := e.global()
+					xids = append(xids, x)
+					tx, err := e.db.BeginTx(ctx, nil)
+					require.NoError(t, err)
+					defer tx.Rollback()
+					_, err = tx.Exec("SELECT 1") // so that it cannot restart
+					require.NoError(t, err)
+					go func() {
+						result, err := tx.Exec(fmt.Sprintf(statement, name), args...)
+						if err != nil {
+							ended <- err
+							return
+						}
+						id, _ := result.LastInsertId()
+						var n int
+						assert.NoError(t, tx.QueryRow("SELECT n FROM tag WHERE id = ?", id).Scan(&n))
+						assert.Equal(t, 11, n)
+						ended <- tx.Commit()
+					}()
+				}
+				e.awaitLockWaits(2)
+				require.NoError(t, third.Commit())
+				first, second := <-ended, <-ended
+				require.NoError(t, first, statement)
+				require.NoError(t, second, statement)
+				require.Equal(t, "11\n11\n", e.dump("SELECT n FROM tag WHERE name IN ('a', 'z')"))
+				for _, x := range xids {
+					e.tc.rollback(x)
+				}
+				require.Equal(t, "5|50\n", e.dump("SELECT COUNT(*), SUM(n) FROM tag"))
+			}
+		}
+	})
+}
