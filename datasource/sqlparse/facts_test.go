@@ -67,3 +67,27 @@ func TestWithoutLocks(t *testing.T) {
 		assert.Equal(t, want, got)
 	}
 }
+
+func TestWithLimit(t *testing.T) {
+	for query, want := range map[string]string{
+		"SELECT a FROM (SELECT a FROM t LIMIT 1) u LOCK IN SHARE MODE": "SELECT a FROM (SELECT a FROM t LIMIT 1) u LIMIT 9 LOCK IN SHARE MODE",
+		"(SELECT 1) UNION (SELECT 2)":                                  "(SELECT 1) UNION (SELECT 2) LIMIT 9",
+		"SELECT a FROM t LIMIT ? FOR UPDATE":                           "SELECT a FROM t LIMIT ? FOR UPDATE",
+		"(SELECT a FROM t LIMIT 1)":                                    "(SELECT a FROM t LIMIT 1)",
+	} {
+		got, err := sqlparse.WithLimit(schema.MySQL, 0, query, " LIMIT 9")
+		require.NoError(t, err)
+		assert.Equal(t, want, got)
+	}
+}
+
+func TestWithHint(t *testing.T) {
+	for query, want := range map[string]string{
+		"(SELECT 1) UNION (SELECT 2)":          "(SELECT /*+ H */ 1) UNION (SELECT 2)",
+		"select /*+ OWN */ 1":                  "select /*+ H  OWN */ 1",
+		"WITH c AS (SELECT 1) SELECT * FROM c": "WITH c AS (SELECT 1) SELECT /*+ H */ * FROM c",
+		"INSERT INTO t SELECT 1":               "INSERT INTO t SELECT 1",
+	} {
+		assert.Equal(t, want, sqlparse.WithHint(0, query, "H"))
+	}
+}

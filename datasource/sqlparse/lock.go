@@ -1,12 +1,5 @@
 package sqlparse
 
-import (
-	"maps"
-	"strings"
-
-	"github.com/qiao-tx/qiao/datasource/schema"
-)
-
 // Lock is a locking clause. The zero value stands for none.
 type Lock struct {
 	Strength LockStrength
@@ -62,33 +55,4 @@ func (s *source) lockAt(i int) (lock Lock, end int) {
 	case w.accept("WAIT", ""):
 	}
 	return lock, w.at
-}
-
-// WithoutLocks returns a query without its locking clauses and those of its subqueries. It is for queries that are made
-// of the clauses of a Statement, so it passes over the executable comments that these may have.
-func WithoutLocks(d schema.Dialect, mode Mode, query string) (string, error) {
-	rules, err := dialectOf(d, mode)
-	if err != nil {
-		return "", err
-	}
-	if d == schema.MySQL {
-		lenient := *rules
-		lenient.begins = maps.Clone(rules.begins)
-		lenient.begins['/'] = (*scanner).comment
-		rules = &lenient
-	}
-	s, err := scanAll(rules, query)
-	if err != nil {
-		return "", err
-	}
-	var kept strings.Builder
-	done := 0
-	for i := 0; i < len(s.tokens); i++ {
-		if _, end := s.lockAt(i); end > i {
-			kept.WriteString(query[done:s.tokens[i].start])
-			done = s.tokens[end-1].end
-			i = end - 1
-		}
-	}
-	return kept.String() + query[done:], nil
 }

@@ -143,6 +143,12 @@ type UpsertGuard interface {
 	ForShare() string
 }
 
+// SelectTimer is a database in which a session may limit the time of queries, but not that of writes.
+type SelectTimer interface {
+	// Untimed exempts a query from that limit.
+	Untimed(query string, mode sqlparse.Mode) string
+}
+
 // WriteCounter is a database that may hide triggers from a user, but counts what they write.
 type WriteCounter interface {
 	// Written returns what the session has inserted, updated and deleted so far.

@@ -2,6 +2,8 @@ package dialect
 
 import (
 	"context"
+	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -41,7 +43,8 @@ func SelectIntegers(ctx context.Context, s Session, query Statement) (rows [][]a
 	if !slices.Contains(types, wide) {
 		return rows, true, nil
 	}
-	exact, err := s.Query(ctx, "("+query.SQL+") UNION ALL (SELECT "+strings.Join(types, ", ")+" LIMIT 0)", query.Args...)
+	wider := fmt.Sprintf("(%s) UNION ALL (SELECT %s LIMIT 0) LIMIT %d", query.SQL, strings.Join(types, ", "), math.MaxInt32)
+	exact, err := s.Query(ctx, wider, query.Args...)
 	for _, row := range exact {
 		for i, v := range row {
 			if n, _ := Int(v); types[i] == wide && n != 0 && n != 1 {

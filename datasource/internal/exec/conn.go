@@ -95,6 +95,7 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
 	defer func() { result.Statement, err = r.Parsed, c.withServerError(ctx, r, err) }()
 	defer c.doubtSession(r.Parsed)
+	c.session.servesWrite = plan.Writes(r.Parsed)
 	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); err != nil {
 		return result, c.explainRead(err)
 	}

@@ -88,6 +88,7 @@ func (t *oneTrip) assemble() {
 		Statement: pipeline.Part{Statement: t.request.command(Discard).Statement, Literals: literals},
 	}
 	query := func(q dialect.Statement) []pipeline.Part {
+		q.SQL = t.session.ownText(q.SQL)
 		integers := !slices.ContainsFunc(q.Args, func(arg any) bool { return !reflect.ValueOf(arg).CanInt() })
 		return []pipeline.Part{{Statement: q, Literals: literals || integers && !strings.Contains(q.SQL, `\`)}}
 	}

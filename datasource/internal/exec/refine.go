@@ -31,10 +31,13 @@ func refine(ctx context.Context, s *step) (err error) {
 				return err
 			}
 		}
-		query := s.Build().Clause("", t.Statement.Selected.Query)
+		var query dialect.Statement
+		if query, err = s.selectedQuery(); err != nil {
+			return err
+		}
 		var rows [][]any
 		if _, ok := s.dialect.(dialect.RowPredictor); ok {
-			rows, _, err = dialect.SelectIntegers(ctx, s.session, query.Statement)
+			rows, _, err = dialect.SelectIntegers(ctx, s.session, query)
 		} else {
 			rows, err = s.session.Query(ctx, query.SQL, query.Args...)
 		}
@@ -49,6 +52,13 @@ func refine(ctx context.Context, s *step) (err error) {
 		}
 	}
 	return err
+}
+
+// selectedQuery returns the query of an INSERT … SELECT, such that it gives all rows when it runs by itself.
+func (s *step) selectedQuery() (query dialect.Statement, err error) {
+	query = s.Build().Clause("", s.Targets[0].Statement.Selected.Query).Statement
+	query.SQL, err = sqlparse.WithLimit(s.dialect.ID(), s.tx.conn.state.quoteMode, query.SQL, s.dialect.NoLimit())
+	return query, err
 }
 
 // evaluate returns the rows of an INSERT with the values of the plan's expressions, and puts these into its text.
@@ -95,7 +105,10 @@ func evaluate(ctx context.Context, s *step, t plan.Target) ([][]sqlparse.Value, 
 
 func selectValues(ctx context.Context, s *step) (Result, error) {
 	t := s.Targets[0]
-	query := s.Build().Clause("", t.Statement.Selected.Query).Statement
+	query, err := s.selectedQuery()
+	if err != nil {
+		return Result{}, err
+	}
 	rows, err := s.dialect.(dialect.RowPredictor).SelectArgs(ctx, s.session, query, t.Table, t.InsertColumns())
 	if err != nil || len(rows) == 0 {
 		return Result{Summary: inserted{0, "0"}}, err

@@ -22,6 +22,8 @@ type session struct {
 	checks              []schemaCheck
 	// writes counts the statements that AT has sent to change rows.
 	writes int
+	// servesWrite means that AT's queries are a part of a statement that writes.
+	servesWrite bool
 }
 
 // schemaCheck asks whether a cached table is still as the database has it.
@@ -42,7 +44,15 @@ func (s *session) Query(ctx context.Context, query string, args ...any) ([][]any
 	if err := s.flush(ctx); err != nil {
 		return nil, err
 	}
-	return s.driver.Query(ctx, query, args...)
+	return s.driver.Query(ctx, s.ownText(query), args...)
+}
+
+// ownText frees a query of AT's own from a time limit that the application's statement does not have.
+func (s *session) ownText(query string) string {
+	if d, ok := s.conn.dialect.(dialect.SelectTimer); ok && s.servesWrite {
+		return d.Untimed(query, s.conn.state.quoteMode)
+	}
+	return query
 }
 
 func (s *session) Exec(ctx context.Context, query string, args ...any) (int64, error) {
@@ -133,6 +143,10 @@ func (s *session) confirm(ctx context.Context, checks []schemaCheck, answers [][
 
 // send runs a batch in as few round trips as the connection allows.
 func (s *session) send(ctx context.Context, batch []dialect.Statement) (answers [][][]any, err error) {
+	batch = slices.Clone(batch)
+	for i := range batch {
+		batch[i].SQL = s.ownText(batch[i].SQL)
+	}
 	p := s.pipeline()
 	together := p != nil && (s.beginDue || len(batch) > 1) && accepts(p, batch)
 	if together {

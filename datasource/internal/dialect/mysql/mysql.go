@@ -30,6 +30,8 @@ type Dialect struct {
 	settings string
 	// syncSettings make a session see all that is committed, also at other nodes.
 	syncSettings string
+	// timesSelects means that the server has max_execution_time.
+	timesSelects bool
 	// maxPacket is the server's max_allowed_packet.
 	maxPacket int
 }
@@ -77,7 +79,11 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"
 	d.caps.XA = galera != "1"
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1") // the spelling that proxies answer themselves
-	d.caps.OneTrip = d.caps.Pipelining && !dialect.ImitatesMySQL(product+dialect.Text(rows[0][2]))
+	imitation := dialect.ImitatesMySQL(product + dialect.Text(rows[0][2]))
+	d.caps.OneTrip = d.caps.Pipelining && !imitation
+	if !imitation { // which may accept a setting, and fail later statements for it
+		d.probeTimeLimits(ctx, s)
+	}
 	// MySQL 9.6.0 runs cascades above InnoDB, and can crash in one after such a read of the referring table.
 	d.caps.UnionLookups = native != "0"
 	d.caps.CountsCascades = native == "0"

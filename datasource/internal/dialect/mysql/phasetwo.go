@@ -59,9 +59,7 @@ func (d *Dialect) probeIsolation(ctx context.Context, s dialect.Session) {
 		return
 	}
 	for _, variable := range []string{"transaction_isolation", "tx_isolation"} {
-		setting := "SESSION " + variable + " = 'READ-COMMITTED'"
-		if _, err := s.Exec(ctx, "SET "+setting); err == nil {
-			d.settings += ", " + setting
+		if d.trySetting(ctx, s, "SESSION "+variable+" = 'READ-COMMITTED'") {
 			return
 		}
 	}

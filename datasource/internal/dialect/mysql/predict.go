@@ -100,9 +100,9 @@ func (*Dialect) SelectArgs(ctx context.Context, s dialect.Session, query dialect
 			}
 		}
 	}
-	whole, err := dialect.QueryText(ctx, s, "SELECT @@sql_select_limit > ? AND @@character_set_results = 'utf8mb4'", int64(len(rows)))
-	if err == nil && whole != "1" {
-		err = refuse("a session whose sql_select_limit or character set may change the result")
+	unicode, err := dialect.QueryText(ctx, s, "SELECT @@character_set_results = 'utf8mb4'")
+	if err == nil && unicode != "1" {
+		err = refuse("a session whose character set may change the result")
 	}
 	return rows, err
 }
