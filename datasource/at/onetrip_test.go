@@ -278,3 +278,18 @@ func TestAHiddenTriggerThatAssignsTheGeneratedKey(t *testing.T) {
 	e.tc.rollback(x)
 	require.Equal(t, "1\n", e.dump("SELECT id FROM t"))
 }
+
+// The statement travels with its schema check, so it has fired the trigger when AT learns of that.
+func TestANewTriggerThatWritesToMyISAMIsReported(t *testing.T) {
+	onMySQL(t, settings{}, append(stock, "CREATE TABLE trail (n INT) ENGINE = MyISAM"), func(t *testing.T, e *env) {
+		const update = "UPDATE stock SET n = n + 1 WHERE id = 1"
+		ctx, _ := e.global()
+		e.exec(ctx, update)
+		e.run("CREATE TRIGGER noted AFTER UPDATE ON stock FOR EACH ROW INSERT INTO trail VALUES (1)")
+		_, err := e.db.ExecContext(ctx, update)
+		require.ErrorContains(t, err, "its changes may remain")
+		_, err = e.db.ExecContext(ctx, update)
+		require.ErrorIs(t, err, sqlparse.ErrUnsupported)
+		assert.Equal(t, "11|1\n", e.dump("SELECT n, (SELECT COUNT(*) FROM trail) FROM stock WHERE id = 1"))
+	})
+}
