@@ -70,6 +70,28 @@ func Body(d schema.Dialect, body string) (writes bool, calls []Call) {
 	return writes, s.calls()
 }
 
+// Procedural describes the body of a PL/pgSQL function.
+type Procedural struct {
+	// OnlyExecutes reports whether all that may change rows in it is the dynamic SQL of EXECUTE.
+	OnlyExecutes bool
+	// Catches reports whether it has an exception handler.
+	Catches bool
+}
+
+// ProceduralOf assumes the worst of a body that it cannot read.
+func ProceduralOf(body string) Procedural {
+	s, err := scanAll(&postgres, body)
+	if err != nil {
+		return Procedural{Catches: true}
+	}
+	p := Procedural{OnlyExecutes: true}
+	for i := range s.tokens {
+		p.OnlyExecutes = p.OnlyExecutes && (s.word(i, "EXECUTE") || !s.writesAt(i))
+		p.Catches = p.Catches || s.word(i, "EXCEPTION", "WHEN")
+	}
+	return p
+}
+
 var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
 
 // writesAt reports whether token i of a function's body may begin a statement that changes rows.

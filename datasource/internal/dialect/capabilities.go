@@ -149,6 +149,12 @@ type SelectTimer interface {
 	Untimed(query string, mode sqlparse.Mode) string
 }
 
+// ReadOnlyRunner is a database in which a part of a transaction can be read-only.
+type ReadOnlyRunner interface {
+	// ReadOnly is the statement that forbids writes until the latest savepoint is released or rolled back to.
+	ReadOnly() string
+}
+
 // WriteCounter is a database that may hide triggers from a user, but counts what they write.
 type WriteCounter interface {
 	// Written returns what the session has inserted, updated and deleted so far.

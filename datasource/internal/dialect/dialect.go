@@ -93,6 +93,9 @@ type Scratch func(ctx context.Context, work func(Session) error) error
 // Function is what the stored functions of a name do.
 type Function struct {
 	Writes bool
+	// Dynamic means that it runs SQL which it builds or is given, and otherwise changes no rows. Only a ReadOnlyRunner has
+	// such functions. Catches means that it may hide an error from its caller.
+	Dynamic, Catches bool
 	// Reads means that it may read tables. The executor finds that out, under LockReads only.
 	Reads bool
 	// Suspect means that it may write against its declaration. Programs issue numbers that way, so it is only reported.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -60,6 +61,10 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	scope := Scope{XID: "explain"}
 	s := newStep(&Tx{conn: c, scope: scope, implicit: true, journal: journal{source: c.source}}, Request{SQL: query, Parsed: st}, args, Discard)
 	unproven, refusal := c.checkCalls(ctx, scope, st)
+	if _, tries := c.dialect.(dialect.ReadOnlyRunner); tries && unproven != nil {
+		e.Notes = append(e.Notes, "a function has dynamic SQL: the query runs read-only, and is refused if that writes")
+		unproven = nil
+	}
 	if err := cmp.Or(refusal, unproven, s.makePlan(ctx)); err != nil {
 		return e, err
 	}

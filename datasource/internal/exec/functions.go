@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // Limits of a functionCache.
@@ -67,7 +68,8 @@ func (f *functionCache) find(ctx context.Context, c *Conn, call sqlparse.Call) (
 }
 
 // checkCalls refuses functions that report on the previous statement, and those that change rows, even indirectly.
-// If it lacks a connection to find that out, unproven is the refusal in case the statement shows that they do.
+// If only running them can tell, unproven is the refusal in case the statement shows that they do. That is so for lack of
+// a connection, and for dynamic SQL in a plain query.
 func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Statement) (unproven, err error) {
 	if c.tx != nil && c.tx.rollbackOnly != nil {
 		return nil, nil
@@ -77,16 +79,19 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 			return nil, sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
 		}
 	}
+	dynamic, catches := false, false
 	for i, calls := 0, st.Calls; i < len(calls); i++ {
 		f, err := c.source.functions.find(ctx, c, calls[i])
 		if err != nil && !errors.Is(err, sidepool.ErrUnavailable) {
 			return nil, err
 		}
-		if f.Writes || err != nil {
+		if f.Writes || f.Dynamic || err != nil {
 			unproven = sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
 				"run its statements one by one, or, "+f.Remedy)
 		}
-		if f.Writes {
+		dynamic = dynamic || f.Dynamic
+		catches = catches || f.Catches // a handler would take the refused write for a failure of its own
+		if f.Writes || dynamic && (catches || st.Kind != sqlparse.Read) {
 			return nil, unproven
 		}
 		c.state.callsSet = c.state.callsSet || f.Sets
@@ -99,19 +104,15 @@ func (c *Conn) checkCalls(ctx context.Context, scope Scope, st *sqlparse.Stateme
 	return unproven, nil
 }
 
-// executeWatched runs a statement, and makes its transaction rollback-only with refusal if a function has written.
+// executeWatched runs a statement whose functions may write, and returns refusal if they do.
 func (c *Conn) executeWatched(ctx context.Context, scope Scope, r Request, args []any, refusal error) (result Result, err error) {
-	watched := func(tx *Tx) error {
-		var failure error // an image may have called the function before that
-		written, err := c.session.countWrites(ctx, func() error {
-			result, failure = tx.execute(ctx, r, args, Buffer)
-			return nil
-		})
-		if err == nil && written.Statements > 0 {
-			err = refusal
+	watched := func(tx *Tx) (err error) {
+		if d, ok := c.dialect.(dialect.ReadOnlyRunner); ok {
+			result, err = tx.executeReadOnly(ctx, d, r, refusal)
+		} else {
+			result, err = tx.executeCounted(ctx, r, args, refusal)
 		}
-		tx.fail(err, true)
-		return cmp.Or(failure, err)
+		return err
 	}
 	if c.tx != nil {
 		err = watched(c.tx)
@@ -119,4 +120,50 @@ func (c *Conn) executeWatched(ctx context.Context, scope Scope, r Request, args 
 		err = c.autocommit(ctx, scope, watched)
 	}
 	return result, err
+}
+
+// executeCounted makes the transaction rollback-only if a function has written.
+func (t *Tx) executeCounted(ctx context.Context, r Request, args []any, refusal error) (result Result, err error) {
+	var failure error // an image may have called the function before that
+	written, err := t.conn.session.countWrites(ctx, func() error {
+		result, failure = t.execute(ctx, r, args, Buffer)
+		return nil
+	})
+	if err == nil && written.Statements > 0 {
+		err = refusal
+	}
+	t.fail(err, true)
+	return result, cmp.Or(failure, err)
+}
+
+// executeReadOnly has the server stop a plain query at its first write. The transaction can go on after that.
+func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, r Request, refusal error) (Result, error) {
+	if err := t.usable(); err != nil {
+		return Result{}, err
+	}
+	if r.locksRead {
+		return Result{}, refusal
+	}
+	t.used = true
+	s := &t.conn.session
+	send := func(statements ...string) (err error) {
+		for i := 0; i < len(statements) && err == nil; i++ {
+			_, err = s.Exec(ctx, statements[i])
+		}
+		t.fail(err, false)
+		return err
+	}
+	const release = "RELEASE SAVEPOINT qiao_read_only"
+	if err := send("SAVEPOINT qiao_read_only", d.ReadOnly()); err != nil {
+		return Result{}, err
+	}
+	result, err := s.run(ctx, r.command(Buffer))
+	if sqlerr.ReadOnly(err) {
+		return Result{}, cmp.Or(send("ROLLBACK TO SAVEPOINT qiao_read_only", release), refusal)
+	}
+	if err != nil {
+		t.fail(err, false)
+		return Result{}, err
+	}
+	return result, send(release)
 }

@@ -23,8 +23,16 @@ func (*Dialect) Function(ctx context.Context, q meta.Queryer, _ dialect.Scratch,
 	stored, err := meta.Functions(ctx, q, schema.PostgreSQL, call.Schema, call.Name)
 	for _, one := range stored {
 		writes, calls := sqlparse.Body(schema.PostgreSQL, one.Body)
-		f.Writes, f.Calls = f.Writes || writes || one.Writes, append(f.Calls, calls...)
-		f.Sets = f.Sets || setStatement.MatchString(one.Body)
+		body := sqlparse.ProceduralOf(one.Body)
+		f.Writes = f.Writes || one.Writes || writes && !body.OnlyExecutes
+		f.Dynamic = f.Dynamic || writes && body.OnlyExecutes
+		f.Catches = f.Catches || body.Catches
+		f.Calls = append(f.Calls, calls...)
+		f.Sets = f.Sets || f.Dynamic || setStatement.MatchString(one.Body)
 	}
 	return f, err
 }
+
+var _ dialect.ReadOnlyRunner = (*Dialect)(nil)
+
+func (*Dialect) ReadOnly() string { return "SET LOCAL transaction_read_only = on" }
