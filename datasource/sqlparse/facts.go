@@ -17,6 +17,8 @@ type Facts struct {
 	HasSubquery, WhereHasSubquery bool
 	// Conjuncts counts the conditions that AND joins in its own WHERE, also within parentheses.
 	Conjuncts int
+	// WhereDivides reports whether its own WHERE has the operator /.
+	WhereDivides bool
 	// ChangesSession reports whether an expression assigns a variable, or a query makes a temporary table.
 	ChangesSession bool
 	// UsesInsertID reports whether it reads or sets MySQL's LAST_INSERT_ID.
@@ -35,10 +37,12 @@ func (s *source) facts(kind Kind) Facts {
 		} else if end > i {
 			f.NestedLock = true
 		}
+		inWhere := where.from <= i && i < where.to
 		if s.subqueryAt(i, kind) {
 			f.HasSubquery = true
-			f.WhereHasSubquery = f.WhereHasSubquery || where.from <= i && i < where.to
+			f.WhereHasSubquery = f.WhereHasSubquery || inWhere
 		}
+		f.WhereDivides = f.WhereDivides || inWhere && s.punct(i, '/')
 		f.ChangesSession = f.ChangesSession || s.changesSessionAt(i, kind)
 		f.UsesInsertID = f.UsesInsertID || s.isName(i, "last_insert_id")
 		f.SetsSQLMode = f.SetsSQLMode || s.isName(i, "sql_mode") && s.word(0, "SET")

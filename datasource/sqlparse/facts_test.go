@@ -27,6 +27,7 @@ func TestFacts(t *testing.T) {
 		{all, "UPDATE t SET a = (SELECT count(*) FROM u WHERE b AND c) WHERE id = 1", facts{HasSubquery: true, Conjuncts: 1}},
 		{all, "DELETE FROM t WHERE id IN (SELECT id FROM u)", facts{HasSubquery: true, WhereHasSubquery: true, Conjuncts: 1}},
 		{all, "INSERT INTO t (a) SELECT a FROM u", facts{HasSubquery: true}},
+		{all, "UPDATE t SET a = 1 WHERE b > 4 / c", facts{WhereDivides: true, Conjuncts: 1}},
 		{all, "INSERT INTO t (a) VALUES (1)", facts{}},
 		{all, "SELECT a FROM t FOR UPDATE NOWAIT", facts{Lock: lock{Strength: sqlparse.ForUpdate, Wait: sqlparse.NoWait}}},
 		{all, "SELECT a FROM t FOR UPDATE SKIP LOCKED", facts{Lock: lock{Strength: sqlparse.ForUpdate, Wait: sqlparse.SkipLocked}}},

@@ -61,7 +61,7 @@ func comparesIntegers(t Target) bool {
 			bounds++
 		}
 	}
-	return bounds > 0 && bounds+len(st.Equalities) == len(st.Conditions) && !strings.Contains(st.Where.SQL, "/")
+	return bounds > 0 && bounds+len(st.Equalities) == len(st.Conditions) && !st.WhereDivides
 }
 
 var (
