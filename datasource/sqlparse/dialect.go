@@ -37,6 +37,10 @@ type dialect struct {
 	lockless bool
 	// procedural: functions may use DO, EXECUTE (…) and COPY. updatesJoins: a parenthesis may follow UPDATE.
 	procedural, updatesJoins bool
+	// userVariables: := assigns one, and does not name an argument. executableComments: the server may run /*! … */.
+	userVariables, executableComments bool
+	// inTable: the name of a table may follow IN.
+	inTable bool
 	// pipesAreOr: || may mean OR. backslashEscapes: a backslash in a plain string escapes the next byte.
 	pipesAreOr, backslashEscapes bool
 	// clientCharsets: SET changes the character set in which the rest of a text is scanned.

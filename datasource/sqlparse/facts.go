@@ -82,11 +82,11 @@ func (s *source) subqueryAt(i int, kind Kind) bool {
 	case s.word(i, "SELECT"), s.word(i, "TABLE"):
 		return s.tokens[i].depth > 0 || kind == Insert
 	}
-	return s.Dialect == schema.SQLite && s.word(i, "IN") && !s.punct(i+1, '(') // IN table
+	return s.inTable && s.word(i, "IN") && !s.punct(i+1, '(')
 }
 
 func (s *source) changesSessionAt(i int, kind Kind) bool {
-	if s.Dialect == schema.MySQL { // PostgreSQL names arguments with :=
+	if s.userVariables {
 		return s.punct(i, ':') && s.punct(i+1, '=') || s.word(i, "INTO") && s.punct(i+1, '@')
 	}
 	return kind == Read && s.word(i, "INTO") && !s.word(i-1, "AS") && !s.punct(i-1, '.') // a lasting table is refused

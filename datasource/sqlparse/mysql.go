@@ -53,6 +53,7 @@ var mysql = func() (all [modes]*dialect) {
 		}
 		all[mode] = &dialect{
 			Dialect: schema.MySQL, mode: mode, snapshots: true, updatesJoins: true, clientCharsets: true,
+			userVariables: true, executableComments: true,
 			pipesAreOr: true, backslashEscapes: mode&PlainBackslashes == 0,
 			begins: map[byte]func(*scanner) error{
 				'\'': text('\''), '"': double, '`': quoting(tokenQuoted, '`'),

@@ -8,7 +8,7 @@ import (
 )
 
 var sqlite = dialect{
-	Dialect: schema.SQLite, lockless: true,
+	Dialect: schema.SQLite, lockless: true, inTable: true,
 	begins: map[byte]func(*scanner) error{
 		'\'': quoting(tokenString, '\''), '"': quoting(tokenQuoted, '"'), '`': quoting(tokenQuoted, '`'), '[': quoting(tokenQuoted, ']'),
 		'-': lineComment("\n"), '/': sqliteComment,
