@@ -1,4 +1,10 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
+differences:
+  - package: test/commands
+    tests: ['TestCommands/stuck/tx_*--service?shop']
+    output: '\.(items|groups) was a list of 1: .*is a list of 2: .*order-http-failing|\.counts\.(planned|skipped) was (0, is 1|1, is 2)\n'
+    corrects: --service missed a branch that the initiator had enlisted over HTTP
+
 shared:
   internal/claim: internal/claim
   internal/exactjson: internal/exactjson
