@@ -208,6 +208,24 @@ func (b branches) checkLocks(ctx context.Context, r request) error {
 	return nil
 }
 
+// CheckDecided sends an ext.CheckDecided. A held row is a *rm.LockConflict, beside the rest of the answer. That is zero
+// if the coordinator has only checked the locks.
+func (b branches) CheckDecided(ctx context.Context, x, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
+	const op = "check that rows are decided"
+	answer, err := b.call(ctx, op, request{
+		message: &protocol.GlobalLockQuery{XID: x, Type: protocol.TypeAT, ResourceID: resourceID, LockKey: lockKey},
+		xid:     x, head: q.Head(),
+	})
+	if err != nil {
+		return ext.Decided{}, err
+	}
+	result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
+	if err == nil && !result.Lockable {
+		err = lockConflict(answer.Response, result.TxResult)
+	}
+	return ext.ParseDecided(answer.Head), err
+}
+
 // CheckTables implements rm.TableChecker.
 func (b branches) CheckTables(ctx context.Context, x, resourceID string, tables []string) error {
 	const op = "check the locks of whole tables"

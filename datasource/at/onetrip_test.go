@@ -53,7 +53,7 @@ func TestRoundTripsWithEachKindOfArgument(t *testing.T) {
 			}
 			trips := w.least(expected, func() {
 				e.run("DELETE FROM sale")
-				e.run("INSERT INTO sale (id, note) VALUES (-1, '')")
+				e.run("INSERT INTO sale (id, note) VALUES (-1, ''), (-2, '')")
 			}, func() {
 				ctx, x := e.global()
 				defer e.tc.release(x)

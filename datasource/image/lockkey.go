@@ -123,7 +123,7 @@ func (l *Locks) add(table, key string) {
 		i, l.tables = len(l.tables), append(l.tables, tableLocks{name: table})
 	}
 	t := &l.tables[i]
-	if slices.Contains(t.keys[:min(len(t.keys), fewKeys)], key) || t.seen[key] {
+	if t.has(key) {
 		return
 	}
 	if len(t.keys) == fewKeys {
@@ -135,6 +135,24 @@ func (l *Locks) add(table, key string) {
 	t.keys = append(t.keys, key)
 	l.count++
 	l.bytes += len(key) + len(",")
+}
+
+func (t *tableLocks) has(key string) bool {
+	return slices.Contains(t.keys[:min(len(t.keys), fewKeys)], key) || t.seen[key]
+}
+
+// Without returns those of the locks that others lacks.
+func (l *Locks) Without(others *Locks) Locks {
+	rest := Locks{Zone: l.Zone, Capitals: l.Capitals}
+	for _, t := range l.tables {
+		i := slices.IndexFunc(others.tables, func(other tableLocks) bool { return other.name == t.name })
+		for _, key := range t.keys {
+			if i < 0 || !others.tables[i].has(key) {
+				rest.add(t.name, key)
+			}
+		}
+	}
+	return rest
 }
 
 // Size is the number of locks, and the bytes of their keys.

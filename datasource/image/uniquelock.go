@@ -63,6 +63,17 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 	return nil
 }
 
+// AddValue takes the value that a row has in a unique index with the given columns, as AddUnique locks it.
+func (l *Locks) AddValue(t *schema.Table, columns []schema.UniqueColumn, row Row) error {
+	names, err := l.appendNames(nil, t)
+	if text := uniqueKey(t, schema.UniqueKey{Columns: columns, NullsEqual: true}, row); text != "" {
+		for _, name := range names {
+			l.add(name, text)
+		}
+	}
+	return err
+}
+
 // appendUniqueKeys appends the locks of a row's values in all unique indexes. Where an index serves as the key, a
 // migration may make processes choose different ones; they still exclude each other through any that both know.
 func appendUniqueKeys(keys []string, t *schema.Table, row Row) []string {

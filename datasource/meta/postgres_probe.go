@@ -112,6 +112,16 @@ func (p Probe) Session(answers [][][]any) string {
 	return r.text(3)
 }
 
+// Isolation returns PostgreSQL's name of the transaction's isolation level among the answers to a probe, or "" on other
+// databases.
+func (p Probe) Isolation(answers [][][]any) string {
+	if p.watch == nil || p.watch.session == "" {
+		return ""
+	}
+	r := firstRow(answers[0])
+	return r.text(2)
+}
+
 // postgresClass is the part of the indicator that the table's own row gives.
 const postgresClass = "ARRAY[c.xmin, c.xmax], c.relnamespace::regnamespace"
 

@@ -23,6 +23,7 @@ func (w *walker) insert() (err error) {
 		return Refuse("a WITH clause that writes", RemedyReadFirst)
 	}
 	found, _ := w.sections(w.at)
+	w.st.Listed = w.listed(found[sectionReturning])
 	if w.wrapped {
 		return w.insertWrapped(found)
 	}

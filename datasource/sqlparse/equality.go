@@ -31,6 +31,14 @@ func (w *walker) equalities(condition span) (all []Equality) {
 	return all
 }
 
+// setEqualities gives tables the equalities of the source's own WHERE. Each gets those of unqualified columns.
+func (s *source) setEqualities(tables ...*Statement) {
+	found, _ := s.sections(0)
+	for _, t := range tables {
+		t.Equalities = (&walker{source: s, st: t}).equalities(found[sectionWhere])
+	}
+}
+
 // conjuncts splits a condition at its ANDs. It returns nil for a subquery, and if an operator binds less tightly.
 func (w *walker) conjuncts(p span) (all []span) {
 	depth, from := w.tokens[p.from].depth, p.from
@@ -101,7 +109,7 @@ func (w *walker) compared(column, list span) (e Equality, ok bool) {
 		if i < list.to && !w.punct(i, ',') {
 			continue
 		}
-		v, ok := w.constant(w.unwrapped(span{list.from, i}))
+		v, ok := w.constant(w.uncast(w.unwrapped(span{list.from, i})))
 		if !ok {
 			return e, false
 		}
@@ -122,6 +130,14 @@ func (w *walker) columnName(p span) (string, bool) {
 		return name, ok && w.punct(p.from+1, '.') && w.ownColumn(p.from+2)
 	}
 	return "", false
+}
+
+// uncast returns the token x of x::type, and any other span as it is.
+func (w *walker) uncast(p span) span {
+	if _, named := w.name(p.from + 3); named && p.to-p.from == 4 && w.punct(p.from+1, ':') && w.punct(p.from+2, ':') {
+		return span{p.from, p.from + 1}
+	}
+	return p
 }
 
 // constant reads a placeholder, or a literal whose value is certain.

@@ -72,7 +72,7 @@ func TestEqualitiesOfOneDialect(t *testing.T) {
 		{schema.MySQL, `DELETE FROM t WHERE a = 'x\n'`, ""},
 		{schema.MySQL, "UPDATE t JOIN u ON t.a = u.a SET t.n = 1 WHERE b = 1", ""},
 		{schema.PostgreSQL, `UPDATE t AS x SET n = $2 WHERE x.A = $1 AND b || c = d RETURNING n`, "a(?0)"},
-		{schema.PostgreSQL, "DELETE FROM t USING u WHERE a = 1", ""},
+		{schema.PostgreSQL, "DELETE FROM t USING u WHERE a = $1::int AND u.b = 2", "a(?0)"},
 		{schema.PostgreSQL, "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET n = 1 WHERE t.a = 1", ""},
 		{schema.SQLite, `UPDATE t SET n = :n WHERE [a] = :a AND b = '\'`, `a(?1) b(string "\\")`},
 	} {

@@ -19,6 +19,8 @@ type Facts struct {
 	Conjuncts int
 	// WhereDivides reports whether its own WHERE has the operator /.
 	WhereDivides bool
+	// Returned are the names within its own RETURNING, and "*" for a star.
+	Returned []string
 	// ChangesSession reports whether an expression assigns a variable, or a query makes a temporary table.
 	ChangesSession bool
 	// UsesInsertID reports whether it reads or sets MySQL's LAST_INSERT_ID.
@@ -43,6 +45,13 @@ func (s *source) facts(kind Kind) Facts {
 			f.WhereHasSubquery = f.WhereHasSubquery || inWhere
 		}
 		f.WhereDivides = f.WhereDivides || inWhere && s.punct(i, '/')
+		if returning := found[sectionReturning]; returning.from <= i && i < returning.to {
+			if name, ok := s.name(i); ok && !s.punct(i+1, '.') {
+				f.Returned = append(f.Returned, name)
+			} else if s.punct(i, '*') {
+				f.Returned = append(f.Returned, "*")
+			}
+		}
 		f.ChangesSession = f.ChangesSession || s.changesSessionAt(i, kind)
 		f.UsesInsertID = f.UsesInsertID || s.isName(i, "last_insert_id")
 		f.SetsSQLMode = f.SetsSQLMode || s.isName(i, "sql_mode") && s.word(0, "SET")

@@ -47,6 +47,7 @@ func TestFacts(t *testing.T) {
 		{postgres, "(SELECT 1 INTO TEMP u)", facts{HasSubquery: true, ChangesSession: true}},
 		{postgres, "DELETE FROM t WHERE id IN (TABLE u)", facts{HasSubquery: true, WhereHasSubquery: true, Conjuncts: 1}},
 		{postgres, "WITH d AS (DELETE FROM u RETURNING id) UPDATE t SET a = 1", facts{HasSubquery: true}},
+		{postgres, "DELETE FROM t RETURNING t.id, u.*", facts{Returned: []string{"id", "*"}}},
 		{sqlite, "DELETE FROM t WHERE id IN u", facts{HasSubquery: true, WhereHasSubquery: true, Conjuncts: 1}},
 	} {
 		for _, d := range c.dialects {

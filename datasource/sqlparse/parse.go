@@ -70,6 +70,9 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		return nil, fmt.Errorf("%w: the table's name is empty", ErrSyntax)
 	case st.Kind == Insert:
 		st.insert, st.rules = sql[:src.tokens[len(src.tokens)-1].end], rules
+		if at := src.outerWord(0, "SELECT"); d == schema.MySQL && at >= 0 {
+			st.Listed = walker{source: src, st: st, at: at}.selectList()
+		}
 	case st.Joined == nil:
 		found, head := src.sections(0)
 		w := &walker{source: src, st: st}
@@ -77,6 +80,10 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 		if st.Deltas = w.deltas(head); st.Kind == Update {
 			st.Conditions = w.conditions(found[sectionWhere])
 		}
+	case len(st.Joined.Tables) == 0:
+		src.setEqualities(st)
+	default:
+		src.setEqualities(st.Joined.Tables...)
 	}
 	return st, nil
 }

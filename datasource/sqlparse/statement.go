@@ -123,7 +123,8 @@ type Statement struct {
 	// primary keys of the imaged rows in their place. "" where they may be repeated.
 	Before, After Expr
 	// Equalities are the conjuncts "column = value" and "column IN (value, …)" of the WHERE of an UPDATE, DELETE or
-	// SELECT … FOR UPDATE of a single table, in their order. The WHERE may have other conjuncts as well.
+	// SELECT … FOR UPDATE, in their order. The WHERE may have other conjuncts as well. In a join, each table has those
+	// whose column it qualifies, and all that are unqualified.
 	Equalities []Equality
 
 	// Joined is what a statement says about several tables, nil if it has one.
@@ -147,6 +148,9 @@ type Statement struct {
 	// table's own order counts). Rows has one entry per VALUES row.
 	Columns []string
 	Rows    [][]Value
+	// Listed describes an INSERT for which Rows and Conflict do not: one with a query, and on PostgreSQL and SQLite one
+	// that returns all that it does. It may be nil.
+	Listed *Listed
 	// Text is the statement, if a row has a ValueExpr.
 	Text string
 	// Selected is the query from which an INSERT of MySQL takes its rows, nil if it lists them.

@@ -142,6 +142,9 @@ func (w *walker) queryOf(from, to int) (q Query, err error) {
 	}
 	if q.Changes, q.Merges = one.merged, one.merged != nil; q.Changes == nil {
 		q.Changes = []*Statement{one.st}
+		if one.st.Kind != Insert {
+			one.setEqualities(one.st)
+		}
 	}
 	if q.Results, err = one.results(); err != nil && from > 0 && w.tokens[from].depth > 0 {
 		return q, err // nobody reads the columns of the statement itself by name

@@ -30,7 +30,7 @@ var (
 	rewrite = flag.Bool("rewrite", false, "write the generated parts of docs/extensions.md")
 	// generated matches a part of the page, and the source file that it comes from.
 	generated = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
-	wireTypes = map[string]string{"bool": "flag", "int": "number", "uint64": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
+	wireTypes = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
 	jsonTypes = map[string]string{"bool": "boolean", "string": "string"}
 )
 

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -85,6 +86,8 @@ var examples = []example{
 	golden(ParseRelease, Release{protocol.ReleaseHolder, "k1"}, "qiao-release=holder&qiao-reserve=k1"),
 	golden(ParseRelease, Release{Scope: protocol.ReleaseTransaction}, "qiao-release=transaction&qiao-reserve="),
 	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8, "16:sold"}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8&qiao-lock-groups=16:sold"),
+	golden(ParseCheckDecided, CheckDecided{Cursor: 42, Shared: 8}, "qiao-decided=42&qiao-wait=0&qiao-shared=8"),
+	golden(ParseDecided, Decided{42, 1500 * time.Microsecond}, "qiao-decided=42&qiao-clean-for=1500"),
 	golden(zero, CheckTables{}, "qiao-tables=1"),
 	golden(ParseCheckRows, CheckRows{Millis{2500, true}}, "qiao-wait=2500"),
 	golden(ParseFailure, Failure{Store: protocol.Unwritten, Leaving: true}, "qiao-store=unwritten&qiao-leaving=1"),
@@ -135,7 +138,7 @@ func TestGoldenBodies(t *testing.T) {
 func TestEachLockQuerySelectsItsOperation(t *testing.T) {
 	for op, h := range map[Op]Head{
 		OpAskSharing: AskSharing{}.Head(), OpClaim: Claim{"d", "m"}.Head(), OpRelease: Release{protocol.ReleaseHolder, "k"}.Head(),
-		OpReserve: Reserve{Holder: "k"}.Head(), OpCheckTables: CheckTables{}.Head(), OpCheckRows: CheckRows{MillisOf(0)}.Head(),
+		OpReserve: Reserve{Holder: "k"}.Head(), OpCheckTables: CheckTables{}.Head(), OpCheckDecided: CheckDecided{}.Head(), OpCheckRows: CheckRows{MillisOf(0)}.Head(),
 	} {
 		assert.Equal(t, op, OpOf(h))
 	}

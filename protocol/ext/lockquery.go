@@ -19,6 +19,7 @@ const (
 	OpRelease      Op = protocol.HeadRelease
 	OpReserve      Op = protocol.HeadReserve
 	OpCheckTables  Op = protocol.HeadTables
+	OpCheckDecided Op = protocol.HeadDecided
 	OpReportHazard Op = protocol.HeadHazard
 	OpKeepAlive    Op = protocol.HeadKeepAlive
 	OpCheckRows    Op = ""
@@ -26,7 +27,7 @@ const (
 
 // OpOf returns the operation of a lock query.
 func OpOf(h Head) Op {
-	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpReportHazard, OpKeepAlive} {
+	for _, op := range [...]Op{OpAskSharing, OpClaim, OpRelease, OpReserve, OpCheckTables, OpCheckDecided, OpReportHazard, OpKeepAlive} {
 		if h[string(op)] != "" {
 			return op
 		}
@@ -132,6 +133,56 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 		}
 	}
 	return e
+}
+
+// CheckDecided asks whether a statement may have seen undecided values in rows that it has not changed. It is answered
+// at once, takes no place in the queue, and is repeated while the caller waits. The answer has a Decided. It is lockable
+// unless another transaction holds one of the rows, which a Conflict then names, with the exception code of a
+// fail-fast conflict if that one rolls back. A deadlock tells the caller to stop waiting, because others wait for it; they
+// never become the victim instead. The request also has `qiao-wait=0`, so older nodes take it for a CheckRows.
+type CheckDecided struct {
+	// 0 at first, and then the cursor of the first answer. Transactions that have begun since are no obstacle.
+	Cursor int64 `head:"qiao-decided"`
+	// As in Register. Holders that share a row in the same way are no obstacle.
+	Shared int `head:"qiao-shared"`
+	// As in Register.
+	Groups protocol.LockGroups `head:"qiao-lock-groups"`
+}
+
+// Head encodes e.
+func (e CheckDecided) Head() Head {
+	return put(Register{Wait: MillisOf(0), Shared: e.Shared, Groups: e.Groups}.Head(), protocol.HeadDecided, number(e.Cursor, true))
+}
+
+// ParseCheckDecided decodes h.
+func ParseCheckDecided(h Head) CheckDecided {
+	r := ParseRegister(h)
+	cursor, _ := parseNumber(h[protocol.HeadDecided], 64)
+	return CheckDecided{cursor, r.Shared, r.Groups}
+}
+
+// Decided is on the answer to CheckDecided. A value is dirty if its transaction has rolled it back, or has replaced it in
+// another branch before the commit.
+type Decided struct {
+	// A positive number of 64 bits, for the repetitions of the request.
+	Cursor int64 `head:"qiao-decided"`
+	// For at least so many microseconds, in 64 bits, no transaction has released one of the rows after giving it a dirty
+	// value. So if the rows are free, a statement that began within that time has seen none. Nodes on a shared store
+	// cannot know, and leave the key out.
+	CleanFor time.Duration `head:"qiao-clean-for"`
+}
+
+// Head encodes e.
+func (e Decided) Head() Head {
+	micros := max(e.CleanFor.Microseconds(), 1)
+	return put(nil, protocol.HeadDecided, number(e.Cursor, true), protocol.HeadCleanFor, number(micros, e.CleanFor > 0))
+}
+
+// ParseDecided decodes h.
+func ParseDecided(h Head) Decided {
+	cursor, _ := parseNumber(h[protocol.HeadDecided], 64)
+	micros, _ := parseNumber(h[protocol.HeadCleanFor], 53) // more would overflow a Duration
+	return Decided{cursor, time.Duration(max(micros, 0)) * time.Microsecond}
 }
 
 // ReportHazard tells a node of a sign that the transaction of the XID may not be atomic. The XID may be empty, and there

@@ -140,6 +140,7 @@ type Coordinator struct {
 	due    dueLoop
 	waits  waits
 	locks  lockWaits
+	dirty  dirtyRows
 	parked parked
 	late   timeOuts
 	stats  counters
@@ -189,6 +190,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	}
 	c.queues.init(cfg)
 	c.due.init()
+	c.dirty.init(c.cfg.Clock())
 	c.waits.resources = make(map[string]*wait)
 	c.locks.queue, c.locks.blockers = lockqueue.New(), make(blockers)
 	c.locks.queue.OnRemove = c.locks.fast.dequeued

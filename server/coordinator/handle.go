@@ -109,6 +109,8 @@ func (c *Coordinator) Handle(from Caller, m protocol.Message, head map[string]st
 			c.release(from, m.XID, head, reply)
 		case ext.OpReserve:
 			c.reserve(from, m, head, reply)
+		case ext.OpCheckDecided:
+			c.checkDecided(from, m, head, reply)
 		case ext.OpKeepAlive:
 			c.keepAlive(from, ext.ParseKeepAlive(head), reply)
 		case ext.OpCheckTables:

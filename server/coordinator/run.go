@@ -123,6 +123,9 @@ func (l *lane) decide() bool {
 // transaction costs no sync of its own, for which the next one of the same caller would have to wait.
 func (l *lane) submit() error {
 	r, c := &l.run, l.c
+	if !c.sharesStore() && frees(r.folded.batch) {
+		c.dirty.noteRelease(r.state, r.folded.next, c.cfg.Clock)
+	}
 	if c.queue != nil && txn.Unawaited(r.state) && c.queue.Enqueue(r.folded.batch, r.applied) == nil {
 		return nil
 	}

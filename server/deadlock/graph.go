@@ -20,6 +20,9 @@ type Wait struct {
 	Key string
 	// Since is when the wait began, in milliseconds. Add sets it.
 	Since int64
+	// Optional means that the waiter can go on without the row. Only another optional wait closes a cycle through it, so
+	// no transaction fails because of it.
+	Optional bool
 }
 
 // Graph remembers waits for as long as each is said to last. The zero Graph is empty.
@@ -40,7 +43,7 @@ type timed struct {
 // begins with w, and does not remember w: the caller must end it, and the other
 // transactions of the cycle then go on waiting, each for the next.
 func (g *Graph) Add(w Wait, now, until int64) []Wait {
-	if path := g.path(w.Holder, w.Waiter, now); path != nil {
+	if path := g.path(w.Holder, w.Waiter, now, w.Optional); path != nil {
 		g.remove(w.Waiter, w.Row)
 		return append([]Wait{w}, path...)
 	}
@@ -71,7 +74,7 @@ func (g *Graph) Add(w Wait, now, until int64) []Wait {
 func (g *Graph) index(w Wait) { g.waiters[w.Holder] = append(g.waiters[w.Holder], w.Waiter) }
 
 // path returns the shortest chain of waits that leads from one transaction to another.
-func (g *Graph) path(from, to string, now int64) []Wait {
+func (g *Graph) path(from, to string, now int64, withOptional bool) []Wait {
 	if len(g.waits[from]) == 0 {
 		return nil
 	}
@@ -79,7 +82,7 @@ func (g *Graph) path(from, to string, now int64) []Wait {
 	came := map[string]Wait{from: {}}
 	for next := []string{from}; len(next) > 0; next = next[1:] {
 		for _, w := range g.waits[next[0]] {
-			if _, known := came[w.Holder]; known || w.until <= now {
+			if _, known := came[w.Holder]; known || w.until <= now || w.Optional && !withOptional {
 				continue
 			}
 			came[w.Holder] = w.Wait

@@ -255,10 +255,12 @@ func TestDeadlocksAreRetried(t *testing.T) {
 	})
 }
 
+// twoOn starts two nodes on a store.
+func twoOn(t *testing.T, store []string) []string {
+	return []string{testenv.Qiao(t, store...).Address(), testenv.Qiao(t, store...).Address()}
+}
+
 func TestTurnsOnSeveralNodes(t *testing.T) {
-	twoOn := func(t *testing.T, store []string) []string {
-		return []string{testenv.Qiao(t, store...).Address(), testenv.Qiao(t, store...).Address()}
-	}
 	for name, nodes := range map[string]func(t *testing.T) []string{
 		"cluster": func(t *testing.T) []string { return testenv.QiaoCluster(t, testenv.SteadyLeader...).Addresses() },
 		"SQL":     func(t *testing.T) []string { return twoOn(t, testenv.StoreFlags(t, testenv.PostgreSQL(t))) },

@@ -1,7 +1,13 @@
 // Package capability finds the optional methods of an rm.Coordinator, also behind wrappers.
 package capability
 
-import "github.com/qiao-tx/qiao/rm"
+import (
+	"context"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
+)
 
 // Remedy tells the author of a wrapper how to keep what it hides.
 const Remedy = "if it wraps another coordinator, give it a method Unwrap() rm.Coordinator that returns that one"
@@ -14,10 +20,24 @@ type Set struct {
 	Sharer         rm.LockSharer
 	TableChecker   rm.TableChecker
 	Closer         interface{ AfterClose(func()) }
-	queue          interface{ Reservations() (bool, bool) }
+	// DecisionChecker is never nil: it falls back on CheckLocks.
+	DecisionChecker DecisionChecker
+	queue           interface{ Reservations() (bool, bool) }
 
 	// Missing names the interfaces of package rm that the coordinator lacks.
 	Missing []string
+}
+
+// DecisionChecker sends an ext.CheckDecided. A held row is a *rm.LockConflict.
+type DecisionChecker interface {
+	CheckDecided(ctx context.Context, xid, resourceID, lockKey string, q ext.CheckDecided) (ext.Decided, error)
+}
+
+// lockChecker answers as a coordinator without that extension does.
+type lockChecker struct{ rm.Coordinator }
+
+func (c lockChecker) CheckDecided(ctx context.Context, xid, resourceID, lockKey string, _ ext.CheckDecided) (ext.Decided, error) {
+	return ext.Decided{}, c.CheckLocks(ctx, xid, protocol.TypeAT, resourceID, lockKey)
 }
 
 // Of takes each interface from the outermost wrapper that has it.
@@ -34,6 +54,9 @@ func Of(c rm.Coordinator) (s Set) {
 	note("TableChecker", find(c, &s.TableChecker))
 	find(c, &s.Closer)
 	find(c, &s.queue)
+	if !find(c, &s.DecisionChecker) {
+		s.DecisionChecker = lockChecker{c}
+	}
 	return s
 }
 

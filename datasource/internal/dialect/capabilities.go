@@ -87,6 +87,8 @@ type ImageReturner interface {
 	CountUpdated(ctx context.Context, s Session, table *schema.Table, keys [][]any) (int, error)
 	// RowVersions locks rows and returns a text for each that changes whenever the row is updated.
 	RowVersions(ctx context.Context, s Session, table *schema.Table, keys [][]any) ([][]any, error)
+	// Isolation asks for the level of the session's transaction, in lower case.
+	Isolation(ctx context.Context, s Session) (string, error)
 	// CTE rewrites a statement so that it also returns both images. tables has one for each query that writes.
 	CTE(statement *sqlparse.Wrapped, tables []*schema.Table) CTE
 }

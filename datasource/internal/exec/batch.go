@@ -27,7 +27,10 @@ func (c *Conn) ExecuteBatch(ctx context.Context, scope Scope, batch []Request) (
 	}
 	defer func() { op.Done(err) }()
 	all := func(t *Tx) (err error) {
-		results, err = t.executeBatch(ctx, batch)
+		err = t.asOneCall(func() (err error) {
+			results, err = t.executeBatch(ctx, batch)
+			return err
+		})
 		t.fail(err, len(results) > 0)
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 const (
@@ -33,8 +34,11 @@ type conflicts struct {
 
 // conflictQuery selects the number of a search, and list. Each has a SELECT of its own, because an OR might lock the
 // whole table.
-func conflictQuery(s *step, searches []plan.Conflict, list, lock string) (query dialect.Statement) {
-	d, table := s.dialect, s.Targets[0].Table
+func conflictQuery(s *step, searches []plan.Conflict, list, lock string) dialect.Statement {
+	return searchQuery(s.dialect, s.Targets[0].Table, searches, list, lock)
+}
+
+func searchQuery(d dialect.Dialect, table *schema.Table, searches []plan.Conflict, list, lock string) (query dialect.Statement) {
 	parts := make([]string, len(searches))
 	for i, search := range searches {
 		var where string

@@ -93,7 +93,7 @@ func (s *step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 			return rows, err
 		}
 	}
-	records, complete, err := s.earlierRecords(ctx)
+	records, complete, err := s.undoRecords(ctx, s.tx.scope.XID, !s.caps.ScanLocks || s.tx.implicit) // else it would start the snapshot
 	if err != nil || !complete {
 		return rows, err
 	}
@@ -111,15 +111,15 @@ func (s *step) debitedEarlier(ctx context.Context, t *schema.Table, rows image.I
 	return rows, nil
 }
 
-// earlierRecords reads the undo records of the global transaction. In the application's own transaction that read would
-// start InnoDB's snapshot, so it takes a second connection there. Without one the answer is incomplete.
-func (s *step) earlierRecords(ctx context.Context) (records []*undolog.Stored, complete bool, err error) {
+// undoRecords reads those of a global transaction, on the application's own connection or a second one. Without that one
+// the answer is incomplete.
+func (s *step) undoRecords(ctx context.Context, xid string, own bool) (records []*undolog.Stored, complete bool, err error) {
 	source := s.journal.source
-	if !s.caps.ScanLocks || s.tx.implicit {
-		return source.UndoLog.Remaining(ctx, s.session, s.tx.scope.XID)
+	if own {
+		return source.UndoLog.Remaining(ctx, s.session, xid)
 	}
 	err = source.Side.Try(ctx, func(side dialect.Session) (err error) {
-		records, complete, err = source.UndoLog.Remaining(ctx, side, s.tx.scope.XID)
+		records, complete, err = source.UndoLog.Remaining(ctx, side, xid)
 		return err
 	})
 	if errors.Is(err, sidepool.ErrUnavailable) {

@@ -28,6 +28,8 @@ type group struct {
 	granted, entries, size int
 	// matched are the existing rows that the statements have changed.
 	matched rowKeys
+	// unchanged are the rows that they name and have left as they were.
+	unchanged []*dependency
 	// sent means that the statements may have run.
 	hasSavepoint, sent bool
 }
@@ -41,6 +43,7 @@ func (t *Tx) executeGroup(ctx context.Context, batch []Request) (results []Resul
 		return nil, 1, nil
 	}
 	l.startStatement(new(sqlparse.Statement))
+	t.answers.start(t)
 	for replans, granted := 0, len(l.grants); ; {
 		g := &group{tx: t, batcher: batcher, granted: granted, entries: len(t.journal.entries), size: t.journal.size}
 		if err = g.plan(ctx, batch); err == nil {
@@ -53,13 +56,16 @@ func (t *Tx) executeGroup(ctx context.Context, batch []Request) (results []Resul
 			t.used = true
 			return results, 0, nil
 		}
+		if errors.Is(err, errStartOver) {
+			return nil, 0, err
+		}
 		t.fail(err, g.sent)
 		switch taken, _ := errors.AsType[*takenRows](err); {
 		case taken != nil && !t.implicit:
 			results, err = nil, t.restart(func() error { return l.queue(ctx, taken.keys) })
 		case c.dialect.Classify(err).Is(dialect.Deadlock) && l.mayRetry():
 			results, err = nil, t.restart(func() error { return nil })
-		case g.sent && !errors.Is(err, ErrRowsMoved), !g.takeBack(ctx):
+		case g.sent && !isAny(err, ErrRowsMoved, errOutdated), !g.takeBack(ctx):
 			g.invalidateSuspects(err)
 		case errors.Is(err, errSchemaChanged) && replans < maxReplans:
 			replans, err = replans+1, nil
@@ -89,7 +95,10 @@ func (g *group) execute(ctx context.Context) (results []Result, err error) {
 		results, err = g.run(ctx)
 	}
 	if err != nil {
-		return results, err
+		return g.checkFailure(ctx, results, err)
+	}
+	if err := g.tx.answers.checkGroup(ctx, g, g.unchanged, nil); err != nil {
+		return nil, err
 	}
 	if err = t.guard.check(ctx, t.conn); err == nil && g.hasSavepoint {
 		_, err = t.conn.session.Exec(ctx, "RELEASE SAVEPOINT qiao_group")
@@ -101,6 +110,16 @@ func (g *group) execute(ctx context.Context) (results []Result, err error) {
 		return nil, err
 	}
 	return results, nil
+}
+
+// checkFailure checks the answer of the statement behind results, which has failed with err.
+func (g *group) checkFailure(ctx context.Context, results []Result, err error) ([]Result, error) {
+	if !g.sent || len(results) == len(g.steps) {
+		return results, err
+	}
+	failed := g.steps[len(results)]
+	failed.journal.recent = nil
+	return results, g.tx.answers.checkGroup(ctx, g, failed.dependencies(err), err)
 }
 
 // verify has each table checked once.

@@ -97,6 +97,7 @@ func (g *group) run(ctx context.Context) ([]Result, error) {
 		if err := g.record(ctx, s, old[i], results[i].Extra); err != nil {
 			return results[:i], err
 		}
+		g.unchanged = append(g.unchanged, s.dependencies(nil)...)
 	}
 	return results, nil
 }
@@ -119,6 +120,7 @@ func (g *group) record(ctx context.Context, s *step, old, extra [][]any) error {
 	if err != nil {
 		return err
 	}
+	s.met = was
 	b := before{Target: s.Targets[0], rows: was, cascade: &cascade{step: s}}
 	returned, err := s.decodeReturned(&b, extra)
 	if err != nil {
@@ -177,6 +179,9 @@ func (g *group) runCascading(ctx context.Context) ([]Result, error) {
 	}
 	if err != nil {
 		return nil, err
+	}
+	for i, each := range g.steps {
+		g.unchanged = append(g.unchanged, each.unchangedIn(each.Targets[0], len(results[i].Extra))...)
 	}
 	return results, nil
 }

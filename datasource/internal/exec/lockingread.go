@@ -18,6 +18,7 @@ func lockingRead(ctx context.Context, s *step) (Result, error) {
 	for i := 0; i < len(locked) && err == nil; i++ {
 		err = locks.Add(s.Targets[i].Table, locked[i])
 	}
+	s.lockedRows = locked
 	s.lockedByRead = s.lockKey(&locks)
 	if err == nil {
 		err = s.tx.locker.tryReserve(ctx, s.lockedByRead)

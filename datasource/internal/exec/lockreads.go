@@ -102,6 +102,7 @@ func lockRead(ctx context.Context, s *step) (Result, error) {
 	if len(selections) == 0 {
 		return direct(ctx, s)
 	}
+	s.selections = selections
 	clause, locksAll := s.readClause(selections)
 	locks := s.journal.source.EmptyLocks
 	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
@@ -180,7 +181,7 @@ func (s *step) queueForRead(ctx context.Context, selections []*selection, known 
 		// A function may not be safe to repeat, and the rows of a view are found under lock.
 		repeatable := (!sel.Inline || len(s.Statement.Calls) == 0) && sel.Targets[0].View == nil
 		if err == nil && len(rows.Rows) == 0 && repeatable && locksAll && l.queuesInPlace() {
-			err = cmp.Or(sel.find(ctx, func(query dialect.Statement) ([][]any, error) { return readUnlocked(ctx, s, query) }), sel.addTo(&guessed))
+			err = cmp.Or(sel.peek(ctx), sel.addTo(&guessed))
 		}
 		if err != nil {
 			return err
@@ -190,6 +191,16 @@ func (s *step) queueForRead(ctx context.Context, selections []*selection, known 
 		return err
 	}
 	return l.queue(ctx, l.source.held.missing(s.tx.scope.XID, guessed.String()))
+}
+
+// peek finds the rows without locking them.
+func (sel *selection) peek(ctx context.Context) error {
+	read := func(query dialect.Statement) ([][]any, error) { return readUnlocked(ctx, sel.step, query) }
+	err := sel.find(ctx, read)
+	if err == nil && sel.caps.ScanLocks && sel.tx.answers.awaitExpectedMiss(ctx, sel.step, sel.Targets[0], len(sel.found[0].Rows)) {
+		return sel.find(ctx, read)
+	}
+	return err
 }
 
 // queuesInPlace reports whether the transaction waits for its turn with the locks of its earlier statements.

@@ -166,6 +166,7 @@ func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, no
 	table, columns := target.Table, image.Columns(target.Table)
 	if len(answers.After) > 0 {
 		now, err = t.rows.Decode(table, columns, answers.After[0], 0)
+		t.met = now
 	}
 	if err == nil && t.Statement.Kind != sqlparse.Insert {
 		if old, err = t.rows.Decode(table, columns, answers.Before[t.imageAt], 0); err == nil {

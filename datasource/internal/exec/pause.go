@@ -29,14 +29,16 @@ type pause struct {
 
 // pause begins a wait for rows, and returns its context. idle means that the database has no transaction open.
 func (c *Conn) pause(ctx context.Context, xid, keys string, idle bool) (context.Context, *pause) {
-	p, watch := &pause{conn: c}, c.source.Watch
+	return c.pauseAs(ctx, poolwatch.Waiter{XID: xid}, keys, idle)
+}
+
+func (c *Conn) pauseAs(ctx context.Context, waiter poolwatch.Waiter, keys string, idle bool) (context.Context, *pause) {
+	p, watch := &pause{conn: c, waiter: waiter}, c.source.Watch
 	ctx, p.cancel = context.WithCancel(ctx)
 	pooled, ok := c.session.driver.(Pooled)
-	p.waiter = poolwatch.Waiter{
-		XID: xid, Parked: ok && idle && pooled.Park(),
-		BlockedBy: func(holder string) bool { return holder == "" || watch.HoldsAny(holder, keys) },
-		Fail:      func(err error) { p.deadlock = err; p.cancel() },
-	}
+	p.waiter.Parked = ok && idle && pooled.Park()
+	p.waiter.BlockedBy = func(holder string) bool { return holder == "" || watch.HoldsAny(holder, keys) }
+	p.waiter.Fail = func(err error) { p.deadlock = err; p.cancel() }
 	watch.Enter(&p.waiter)
 	return ctx, p
 }

@@ -30,14 +30,19 @@ func peek(ctx context.Context, s *step, locks *image.Locks) error {
 		if err != nil {
 			return err
 		}
-		for i, row := range values {
-			values[i] = row[len(row)-len(columns):]
-		}
-		if rows, err := decodeTarget(ctx, s, t, columns, values, 0); err == nil {
+		if rows, err := decodePeek(ctx, s, t, columns, values); err == nil {
 			_ = locks.Add(t.Table, rows) // the keys are only a hint
 		}
 	}
 	return nil
+}
+
+// decodePeek converts the last columns of the answer to a peekQuery.
+func decodePeek(ctx context.Context, s *step, t plan.Target, columns []schema.Column, values [][]any) (image.Image, error) {
+	for i, row := range values {
+		values[i] = row[len(row)-len(columns):]
+	}
+	return decodeTarget(ctx, s, t, columns, values, 0)
 }
 
 func peekQuery(s *step, t plan.Target, columns []schema.Column) (query dialect.Statement) {

@@ -20,7 +20,8 @@ const maxReplans = 5
 //   - A schema check has found a migration: it is planned again.
 //   - A stale cache could explain its failure, or its refusal: the tables are read again, and it gets one more attempt.
 //   - It is the first statement, and its rows turn out to be taken: it queues for them without holding any lock.
-//   - It is the first statement, ran beside its reservation, and may have missed a rollback.
+//   - It is the first statement, and has taken a snapshot beside its reservation.
+//   - Its answer rests on a row whose undecided value is gone.
 //   - It is the first statement, and has lost a conflict in the database, as it may when it runs before its turn.
 //   - It is the first statement, and a row has begun to match after its before image.
 //
@@ -35,12 +36,15 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 	}
 	t.locker.startStatement(r.Parsed)
 	granted := len(t.locker.grants)
+	t.answers.start(t)
 	for replans, reloaded, rematches := 0, 0, 0; ; {
 		s := newStep(t, r, args, reads)
 		result, err := s.execute(ctx)
 		t.conn.session.checks = nil
 		if err == nil {
 			t.locker.releaseUnmatched(ctx, s, granted)
+		}
+		if err = t.answers.checkStatement(ctx, s, err); err == nil {
 			if r.Parsed.Savepoint.Verb != 0 {
 				t.savepoint(ctx, r.Parsed.Savepoint)
 			}
@@ -54,7 +58,7 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 		case errors.Is(err, errSchemaChanged):
 			replans++
 			again, r.Stepwise = replans <= maxReplans, true // which keeps its lock against the next migration
-		case errors.Is(err, errRanEarly):
+		case isAny(err, errRanEarly, errOutdated):
 			again = true
 		case s.lateRows && t.restartable() && errors.Is(err, ErrRowsMoved) && rematches < maxRematches:
 			rematches++

@@ -102,6 +102,7 @@ func (t *Tx) verify(table *schema.Table, updated []string) {
 
 // confirm judges the answers to a check. After errSchemaChanged the cache has the new schema.
 func (t *Tx) confirm(ctx context.Context, c schemaCheck, answers [][][]any) error {
+	t.level = c.probe.Isolation(answers)
 	if t.conn.learnSession(c.probe.Session(answers)) {
 		return fmt.Errorf("table %s: %w", c.table.Name, errSchemaChanged)
 	}

@@ -81,7 +81,7 @@ func (c *Conn) distribute(ctx context.Context, script []Request, args []any) (er
 // executeScript protects each statement in turn. The summary is that of the last.
 func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request) (result Result, err error) {
 	var sets []Rows
-	all := func(*Tx) (err error) {
+	all := func() (err error) {
 		for i, r := range script {
 			if result, err = c.execute(ctx, scope, r, Buffer); err != nil && i > 0 {
 				return wrap.NotRepeatable(err) // earlier statements may be committed
@@ -99,9 +99,9 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 		err = sqlparse.Refuse("several statements in one text, run as a query, which "+c.dialect.ID().String()+" does not prepare",
 			"use Exec, or run them one by one")
 	case c.caps.AtomicScripts && c.tx == nil:
-		err = c.autocommit(ctx, scope, all)
+		err = c.autocommit(ctx, scope, func(t *Tx) error { return t.asOneCall(all) })
 	default:
-		err = all(c.tx)
+		err = all()
 	}
 	if len(sets) > 0 && !c.caps.Embedded {
 		result.Rows, result.More = sets[0], sets[1:]

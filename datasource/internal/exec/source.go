@@ -52,6 +52,7 @@ type Source struct {
 	held         heldRows
 	hold         schemaHold
 	speculations speculations
+	slowHolders  slowHolders
 	countsFound  atomic.Pointer[bool]
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
 	exclusiveUntil atomic.Int64

@@ -5,13 +5,11 @@ import (
 	"database/sql/driver"
 	"errors"
 	"hash/crc32"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sleep"
-	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -31,6 +29,8 @@ var errRanEarly = errors.New("the statement ran before its rows were reserved")
 // speculations is what a data source remembers of them.
 type speculations struct {
 	running atomic.Int32
+	// snapshots means that a session's default isolation level has turned out to keep a snapshot.
+	snapshots atomic.Bool
 	// askFirstUntil has Unix times in nanoseconds, by a hash of the lock key. A collision costs a round trip.
 	askFirstUntil [4096]atomic.Int64
 }
@@ -44,8 +44,9 @@ func (s *speculations) avoid(keys lockKey) {
 }
 
 // maySpeculate reports whether a restartable statement can run twice unnoticed, and probably need not. Sequences and
-// variables survive a rollback, and a snapshot must not precede the turn. A statement that locks several rows could
-// deadlock with their holder, and interrupting one that is blocked ends its session.
+// variables survive a rollback. The row's previous holder may go on until the turn, so nothing else may be read before
+// that, by a subquery, a policy or a snapshot. A statement that locks several rows could deadlock with their holder, and
+// interrupting one that is blocked ends its session.
 func (l *locker) maySpeculate(s *step, keys lockKey) bool {
 	st := s.Statement
 	pooled, ok := s.session.driver.(Pooled)
@@ -53,6 +54,7 @@ func (l *locker) maySpeculate(s *step, keys lockKey) bool {
 		keys.text != "" && l.reserved == nil && !s.LocksOnly && !s.expectsMiss && l.tx.options == TxOptions{} &&
 		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) &&
 		len(st.Calls) == 0 && !s.FiresTriggers() && !st.ChangesSession &&
+		!st.HasSubquery && !s.Targets[0].Table.Policies && !l.source.speculations.snapshots.Load() &&
 		time.Now().UnixNano() > l.source.speculations.slot(keys).Load()
 }
 
@@ -92,8 +94,8 @@ func (l *locker) speculate(ctx context.Context, s *step, keys lockKey, run strat
 		return Result{}, errors.Join(reserveErr, err)
 	case errors.Is(reserveErr, rm.ErrLockConflict) && !isAny(err, driver.ErrBadConn, errMayRemain):
 		return Result{}, &takenRows{reserveErr, l.tx.scope.XID, keys}
-	case reserveErr == nil && s.mayHaveSeenUndone(keys, err):
-		all.avoid(keys)
+	case reserveErr == nil && isSnapshotLevel(l.tx.level):
+		all.snapshots.Store(true)
 		return Result{}, errRanEarly
 	}
 	l.queues = reserveErr == nil || err != nil
@@ -107,7 +109,7 @@ func (t *Tx) discard(ctx context.Context, cause error) {
 	t.Abandon(cause)
 	if c := t.conn; c.session.driver.(Pooled).Discard(ctx) {
 		c.session.beginDue, c.state.quoteModeKnown, c.state.pathKnown = false, false, false
-		t.inner = textTx(func(string) error { return nil })
+		t.inner = noTx
 	}
 }
 
@@ -119,15 +121,4 @@ func (l *locker) queueWhileBlocked(running context.Context, request rm.Reservati
 	ctx, p := l.tx.conn.pause(running, request.XID, request.LockKey, false)
 	request.Wait, request.HoldsLocks = max(time.Until(l.deadline), 0), true // it may have locked its row
 	return p.end(l.source.Optional.Reserver.ReserveLocks(ctx, request))
-}
-
-// mayHaveSeenUndone reports whether the outcome of a statement rests on rows that it has left unlocked. Their previous
-// holder may have rolled back between the statement and the reservation.
-func (s *step) mayHaveSeenUndone(keys lockKey, err error) bool {
-	if err == nil {
-		return !s.matched().covers(keys)
-	}
-	const dataException, constraintViolation = "22", "23"
-	state := sqlerr.SQLState(err)
-	return s.caps.ErrorAborts && (strings.HasPrefix(state, dataException) || strings.HasPrefix(state, constraintViolation))
 }

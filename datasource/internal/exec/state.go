@@ -31,6 +31,8 @@ type sessionState struct {
 	hasTemporary bool
 	// migrated means that it has run DDL since the connection left the pool.
 	migrated bool
+	// defaultLevel is InnoDB's isolation level for the session, or "" if it is not known.
+	defaultLevel string
 	// sharedArgs caches Dialect.ScriptArgs.
 	sharedArgs map[bool]bool
 }
@@ -66,6 +68,7 @@ func (c *Conn) watch(query string) {
 		return
 	}
 	c.session.driver.ForgetPrepared()
+	s.defaultLevel = ""
 	s.pathKnown, s.setsPath = false, s.setsPath || setsPath.MatchString(query)
 	if makesTemporary.MatchString(query) {
 		s.hasTemporary = true
@@ -78,6 +81,7 @@ func (c *Conn) watch(query string) {
 // assumeAnything is for work that AT does not see.
 func (s *sessionState) assumeAnything() {
 	s.quoteModeKnown, s.pathKnown, s.setsPath, s.hasTemporary = false, false, true, true
+	s.defaultLevel = ""
 }
 
 // IsPlain reports whether a text is a single statement that changes no setting.

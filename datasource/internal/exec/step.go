@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
+	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
@@ -42,6 +44,14 @@ type step struct {
 	countsWrites bool
 	// foreseen are the only rows that a guarded upsert can change. It is nil for other statements.
 	foreseen *conflicts
+	// began is when it went to the database.
+	began time.Time
+	// met has the keys of existing rows that it names, as far as they have been read.
+	met image.Image
+	// lockedRows are those of each target that a locking read has found.
+	lockedRows []image.Image
+	// selections are its SELECTs under LockReads.
+	selections []*selection
 	// lateRows and hasSavepoint are set by expectLateRows.
 	lateRows, hasSavepoint bool
 }
@@ -55,12 +65,13 @@ func newStep(t *Tx, r Request, args []any, reads Fetch) *step {
 	return &step{
 		Plan:    plan.Plan{Input: plan.Input{Dialect: c.dialect, Statement: r.Parsed, Args: args, LocksOnly: t.scope.LocksOnly}},
 		request: r, reads: reads, tx: t, journal: &t.journal, session: &c.session, dialect: c.dialect, caps: c.caps,
-		rows: rowread.Reader{Dialect: c.dialect, Session: imageSession{&c.session}},
+		rows: rowread.Reader{Dialect: c.dialect, Session: imageSession{&c.session}}, began: time.Now(),
 	}
 }
 
 // execute plans the statement, queues for its rows, and runs its strategy, which records what it has changed.
 func (s *step) execute(ctx context.Context) (result Result, err error) {
+	s.journal.recent = nil
 	if s.request.locksRead {
 		if result, err = lockRead(ctx, s); err != nil || !plan.Writes(s.Statement) {
 			return result, s.tx.conn.explainRead(err)
@@ -91,7 +102,8 @@ func (s *step) execute(ctx context.Context) (result Result, err error) {
 	if err := s.tx.locker.queueBefore(ctx, s); err != nil {
 		return result, err
 	}
-	switch s.journal.recent = nil; {
+	s.began = time.Now()
+	switch {
 	case s.unreserved.text != "":
 		result, err = s.tx.locker.speculate(ctx, s, s.unreserved, guardedWrite)
 	case writes && !s.LocksOnly:

@@ -117,6 +117,11 @@ func (l *locker) queueBefore(ctx context.Context, s *step) (err error) {
 		if err := peek(ctx, s, &locks); err != nil {
 			return err
 		}
+		if l.tx.answers.awaitUnmatched(ctx, s, &locks) {
+			if err := peek(ctx, s, &locks); err != nil {
+				return err
+			}
+		}
 	}
 	return l.queue(ctx, s.lockKey(&locks))
 }

@@ -44,6 +44,9 @@ type Tx struct {
 	readCatalog bool
 	// subtransactions counts the savepoints of expectLateRows, and groupSavepoints those of groups.
 	subtransactions, groupSavepoints int
+	// began is when the database's transaction was opened, and level its isolation level once PostgreSQL has named it.
+	began time.Time
+	level string
 	// op is what the global commit waits for.
 	op *inflight.Op
 
@@ -54,8 +57,9 @@ type Tx struct {
 	// verified are the tables that cannot change while it lasts; holds tell the cache so.
 	verified map[*schema.Table]meta.Need
 	holds    []func()
-	// guard belongs to the current statement.
-	guard cascadeGuard
+	// guard belongs to the current statement, and answers to the application's current call.
+	guard   cascadeGuard
+	answers answerCheck
 
 	// rollbackOnly says why the transaction cannot commit. If recoverable, ROLLBACK TO a savepoint lifts that.
 	rollbackOnly error
@@ -89,6 +93,7 @@ func (c *Conn) begin(ctx context.Context, t *Tx) error {
 func (t *Tx) open(ctx context.Context) error {
 	c := t.conn
 	t.journal = journal{source: c.source, xid: t.scope.XID, locks: c.source.EmptyLocks}
+	t.began = time.Now()
 	c.state.pathKnown = c.state.pathKnown && !c.caps.TransactionalSettings
 	switch p := c.session.pipeline(); {
 	case t.locksDatabase():
@@ -116,6 +121,9 @@ func (t *Tx) locksDatabase() bool {
 // textTx is a transaction that AT has begun by a statement of its own.
 type textTx func(statement string) error
 
+// noTx stands for a transaction of the database that has ended.
+var noTx = textTx(func(string) error { return nil })
+
 func (end textTx) Commit() error   { return end("COMMIT") }
 func (end textTx) Rollback() error { return end("ROLLBACK") }
 
@@ -142,11 +150,27 @@ func (t *Tx) restartable() bool { return !t.used }
 func (t *Tx) restart(between func() error) (err error) {
 	t.unverify()
 	if t.rollbackOnly = t.inner.Rollback(); t.rollbackOnly == nil {
-		t.inner = textTx(func(string) error { return nil })
+		t.inner = noTx
 		err = between()
 		t.rollbackOnly = t.reopen()
 	}
 	return cmp.Or(err, t.rollbackOnly)
+}
+
+// endEarly ends the database's transaction of a single statement that has changed no row, so that it keeps no locks
+// while its answer is checked. It can still restart.
+func (t *Tx) endEarly(commit bool) error {
+	t.unverify()
+	t.locker.release()
+	if commit {
+		if err := t.inner.Commit(); err != nil {
+			return wrap.NotRepeatable(err) // it may have written what needs no image
+		}
+	} else if err := t.inner.Rollback(); err != nil {
+		return err
+	}
+	t.inner = noTx
+	return nil
 }
 
 // BeginAgain moves an explicit transaction whose deferred BEGIN has failed to the connection that reconnect opens. It
@@ -187,7 +211,7 @@ func (t *Tx) fail(err error, changed bool) {
 	t.unverify()
 	class := t.conn.dialect.Classify(err)
 	harmless := class.Is(dialect.StatementOnly) || isInvalid(err) ||
-		class == 0 && (isRefusal(err) || isAny(err, rm.ErrLockConflict, errSchemaChanged))
+		class == 0 && (isRefusal(err) || isAny(err, rm.ErrLockConflict, errSchemaChanged, errOutdated, errStartOver))
 	if t.rollbackOnly == nil && (changed || !harmless) {
 		t.rollbackOnly, t.recoverable = err, class.Is(dialect.Recoverable) || changed && t.conn.caps.ErrorAborts
 	}

@@ -30,10 +30,8 @@ func (l *locker) releaseUnmatched(ctx context.Context, s *step, first int) {
 	if !slices.ContainsFunc(l.grants[first:], func(g grant) bool { return !matched.covers(g.keys) }) {
 		return
 	}
-	if s.caps.ScanLocks {
-		if level, _ := s.phantomLevel(ctx); level == "" {
-			return // the database locks the gap too, and the queue keeps two inserts there from a deadlock
-		}
+	if s.tx.locksGaps(ctx) {
+		return // the queue keeps two inserts there from a deadlock
 	}
 	l.replaceGrants(ctx, first, grant{keys: matched, savepoints: len(s.journal.savepoints)})
 }
@@ -71,6 +69,7 @@ func (l *locker) replaceGrants(ctx context.Context, first int, instead ...grant)
 	ended, kept := l.grants[start:], slices.Concat(l.grants[start:first], instead)
 	earlier := slices.Clip(l.grants[:start])
 	l.grants, l.reserved, l.key = nil, nil, ""
+	defer func(used bool) { l.tx.used = used }(l.tx.used)
 	l.tx.used = true // it keeps its locks in the database
 	var shared []groupKey
 	var exclusive []string

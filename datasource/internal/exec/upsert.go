@@ -20,6 +20,7 @@ func upsert(ctx context.Context, s *step) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	s.met = old.rows
 	unsearched, generated, err := s.UnsearchedKeys(old.exact)
 	if err != nil {
 		return Result{}, err
@@ -135,6 +136,7 @@ func upsertReturning(ctx context.Context, s *step) (Result, error) {
 		s.Plan = *s.Fallback
 		return writableCTE(ctx, s)
 	}
+	s.met = old.rows
 	if b.rows = old.rows; err == nil {
 		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
 	}

@@ -46,12 +46,16 @@ func (p Plan) conflicts(t Target) (all []Conflict, err error) {
 				return nil, err
 			}
 			if c.Row, c.Partial = i, key.Where != ""; len(c.Values) > 0 {
-				c.Primary = slices.EqualFunc(key.Columns, t.Table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
+				c.Primary = isPrimary(t.Table, key)
 				all = append(all, c)
 			}
 		}
 	}
 	return all, nil
+}
+
+func isPrimary(table *schema.Table, key schema.UniqueKey) bool {
+	return slices.EqualFunc(key.Columns, table.PrimaryKey, func(u schema.UniqueColumn, name string) bool { return u.Name == name })
 }
 
 // conflictIn returns no values if the row cannot conflict in the index, because it has NULL or a generated value there.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -19,7 +20,10 @@ func (p Plan) KnownRows() image.Image {
 		return image.Image{}
 	}
 	t := p.Targets[0]
-	keys := keysInWhere(t)
+	var keys [][]sqlparse.Value
+	if t.View == nil { // which may hide the row
+		keys = combinations(t.Statement.Equalities, t.Table.PrimaryKey, maxKnownRows)
+	}
 	for _, row := range t.Statement.Rows[:min(len(t.Statement.Rows), maxKnownRows+1)] {
 		key := make([]sqlparse.Value, len(t.Table.PrimaryKey))
 		for i, name := range t.Table.PrimaryKey {
@@ -34,11 +38,7 @@ func (p Plan) KnownRows() image.Image {
 	for i, key := range keys {
 		for j, v := range key {
 			c, _ := t.Table.Column(t.Table.PrimaryKey[j])
-			given := dialect.Plain(p.Given(v))
-			value, err := p.Dialect.Stored(c, given)
-			if err != nil { // a codec may take texts only
-				value, err = p.Dialect.Stored(c, dialect.Text(given))
-			}
+			value, err := Stored(p.Dialect, c, dialect.Plain(p.Given(v)))
 			if err != nil || value == nil || t.Statement.Kind == sqlparse.Insert && p.generates(c, value) {
 				return image.Image{}
 			}
@@ -48,12 +48,21 @@ func (p Plan) KnownRows() image.Image {
 	return known
 }
 
-// keysInWhere combines the values with which WHERE compares the key columns. It is nil if one of them is open.
-func keysInWhere(t Target) [][]sqlparse.Value {
-	keys, equal := [][]sqlparse.Value{nil}, t.Statement.Equalities
-	for _, name := range t.Table.PrimaryKey {
+// Stored converts a plain argument to the value that an image would have.
+func Stored(d dialect.Values, c schema.Column, given any) (any, error) {
+	value, err := d.Stored(c, given)
+	if err != nil { // a codec may take texts only
+		return d.Stored(c, dialect.Text(given))
+	}
+	return value, nil
+}
+
+// combinations combines the values that columns must equal. It is nil if one of them is open, or if there are too many.
+func combinations(equal []sqlparse.Equality, columns []string, limit int) [][]sqlparse.Value {
+	keys := [][]sqlparse.Value{nil}
+	for _, name := range columns {
 		i := slices.IndexFunc(equal, func(e sqlparse.Equality) bool { return strings.EqualFold(e.Column, name) })
-		if i < 0 || len(keys)*len(equal[i].Values) > maxKnownRows {
+		if i < 0 || len(keys)*len(equal[i].Values) > limit {
 			return nil
 		}
 		var longer [][]sqlparse.Value

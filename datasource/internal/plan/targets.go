@@ -158,7 +158,11 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 		return renamed
 	}
 	on := *st
-	on.Schema, on.Table, on.Alias, on.Equalities = r.View.Schema, r.View.Table, st.Qualifier(), nil
+	on.Schema, on.Table, on.Alias = r.View.Schema, r.View.Table, st.Qualifier()
+	on.Equalities = slices.Clone(st.Equalities)
+	for i, e := range on.Equalities {
+		on.Equalities[i].Column = beneath[strings.ToLower(e.Column)]
+	}
 	if on.Columns, on.Set = rename(st.Columns, beneath), rename(st.Set, beneath); st.Kind == sqlparse.Insert && st.Columns == nil {
 		on.Columns = all
 	}

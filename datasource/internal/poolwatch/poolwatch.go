@@ -61,6 +61,8 @@ type Waiter struct {
 	XID string
 	// Parked means that it holds none of the connections that MaxConns counts.
 	Parked bool
+	// Optional means that its statement goes on when the wait fails, so it is the first choice as a victim.
+	Optional bool
 	// BlockedBy reports whether it waits for a transaction, or with "" for any. Calls may be slow and concurrent.
 	BlockedBy func(xid string) bool
 	// Fail makes the statement return err. It must not block, and is called at most once, before Leave returns.
@@ -206,6 +208,11 @@ func (w *Watch) check() {
 	defer w.mu.Unlock()
 	if slices.ContainsFunc(waiters, func(waiter *Waiter) bool { return !slices.Contains(w.waiters, waiter) }) {
 		return // one has moved on meanwhile
+	}
+	if i := slices.IndexFunc(waiters, func(waiter *Waiter) bool { return waiter.Optional }); i >= 0 {
+		w.remove(waiters[i])
+		waiters[i].Fail(deadlock(setting))
+		return
 	}
 	victim := waiters[len(waiters)-1]
 	w.remove(victim)

@@ -22,3 +22,7 @@ func (*Dialect) ScriptArgs(_ context.Context, _ dialect.Session, withArgs bool) 
 	}
 	return false, nil
 }
+
+func (*Dialect) Isolation(ctx context.Context, s dialect.Session) (string, error) {
+	return dialect.QueryText(ctx, s, "SELECT current_setting('transaction_isolation')")
+}

@@ -1,0 +1,121 @@
+package exec
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// finding is what a query says of a statement's answer.
+type finding uint8
+
+const (
+	// unknown means that only running the statement again would tell.
+	unknown finding = iota
+	sameAnswer
+	otherAnswer
+)
+
+func findingOf(same bool, err error) (finding, error) {
+	switch {
+	case errors.Is(err, errNoReader):
+		return unknown, nil
+	case err != nil:
+		return unknown, err
+	case same:
+		return sameAnswer, nil
+	}
+	return otherAnswer, nil
+}
+
+// recheck asks whether the statement would still give its answer about these rows.
+func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) {
+	if d.on == existence {
+		return findingOf(d.stillExist(ctx, read))
+	}
+	s, st := d.step, d.step.Statement
+	if d.failure != nil || st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores || s.request.locksRead {
+		return unknown, nil
+	}
+	columns := rowread.KeyColumns(d.target.Table)
+	query := peekQuery(s, d.target, columns)
+	query.SQL = s.withoutLocks(query.SQL)
+	if query.SQL == "" {
+		return unknown, nil
+	}
+	values, err := read.query(ctx, query)
+	if err != nil {
+		return findingOf(false, err)
+	}
+	matching, err := decodePeek(ctx, s, d.target, columns, values)
+	if !plan.Writes(st) {
+		return findingOf(len(matching.Rows) <= d.found, err)
+	}
+	locks := s.journal.source.EmptyLocks
+	err = cmp.Or(err, locks.Add(d.target.Table, matching))
+	locks = s.journal.withoutOwn(locks)
+	return findingOf(locks.Empty(), err)
+}
+
+// stillExist reports whether one of the named rows exists for a duplicate, and all skipped ones do otherwise.
+func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) {
+	j := d.step.journal
+	stored, err := d.storedNames(ctx, read)
+	if err != nil {
+		return false, err
+	}
+	_, exist, err := d.search(ctx, read, d.searches(stored))
+	if err != nil || d.failure != nil {
+		return len(exist) > 0, err
+	}
+	for i, name := range d.names { // another connection does not see the local transaction's own rows
+		locks := j.source.EmptyLocks
+		if stored[i] != nil && addName(&locks, d.target.Table, name, stored[i]) == nil {
+			others := j.withoutOwn(locks)
+			exist[name.Row] = exist[name.Row] || others.Empty()
+		}
+	}
+	return !slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return !exist[name.Row] }), nil
+}
+
+// withoutOwn leaves out the rows that the local transaction has changed or debited.
+func (j *journal) withoutOwn(locks image.Locks) image.Locks {
+	for _, debited := range j.shared {
+		locks = locks.Without(debited)
+	}
+	return locks.Without(&j.locks)
+}
+
+// onlyUpdatedBy returns the locks of the rows whose existence and unique values a holder has left as they were. Its undo
+// records show that, also those of Java. Without them nothing is known.
+func (d *dependency) onlyUpdatedBy(ctx context.Context, read reader, holder string) image.Locks {
+	source, table := d.step.journal.source, d.target.Table
+	records, complete, err := d.step.undoRecords(ctx, holder, read.seesUndoLog())
+	updated, moved := source.EmptyLocks, source.EmptyLocks
+	if err != nil || !complete {
+		return updated
+	}
+	isUnique := func(f image.Field) bool { return !table.IsKey(f.Name) && table.IsUnique(f.Name) }
+	for _, r := range records {
+		for _, e := range r.Entries {
+			if !strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()) {
+				continue
+			}
+			locks := &moved
+			if e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, func(row image.Row) bool { return slices.ContainsFunc(row, isUnique) }) {
+				locks = &updated
+			}
+			if cmp.Or(locks.Add(table, e.Before), locks.Add(table, e.After)) != nil {
+				return source.EmptyLocks
+			}
+		}
+	}
+	return updated.Without(&moved)
+}

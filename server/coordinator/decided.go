@@ -1,0 +1,114 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/deadlock"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// decisionQuery is an ext.CheckDecided. It stays out of the queue: its caller wants no row, and must keep nobody from one.
+type decisionQuery struct {
+	lockRequest
+	cursor int64
+}
+
+func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
+	more := ext.ParseCheckDecided(head)
+	q := &decisionQuery{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey}, cursor: more.Cursor}
+	q.XID = m.XID
+	q.share(c.sharing(m.LockKey, more.Shared, more.Groups))
+	answerHere := func() { c.query(func(ctx context.Context) { reply(q.answer(ctx)) }) }
+	// Only the arbiter knows who waits for the caller.
+	if q.waits() && c.sharesStore() && c.cfg.Arbiter != nil && !ext.IsForwarded(head) {
+		forwarded := c.cfg.Arbiter(from, m, head, func(answer protocol.Message, got map[string]string, err error) {
+			if err == nil && ext.OpCheckDecided.Confirmed(got) {
+				reply(answer, got)
+			} else {
+				answerHere()
+			}
+		})
+		if forwarded {
+			return
+		}
+	}
+	answerHere()
+}
+
+// waits reports whether the caller has met a holder before, and waits for it.
+func (q *decisionQuery) waits() bool { return q.cursor != 0 }
+
+func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head) {
+	c := q.c
+	decided := ext.Decided{Cursor: c.ids.counter.Load()}
+	rows, err := storage.RowKeys(q.resource, q.lockKey)
+	if err == nil {
+		err = q.checkHolders(ctx, rows)
+	}
+	held := lockHeld(err)
+	if err != nil && held == nil {
+		return &protocol.GlobalLockQueryResult{TxResult: c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, c.failure(true, err)
+	}
+	if !c.sharesStore() {
+		decided.CleanFor = c.dirty.cleanFor(rows, c.cfg.Clock)
+	}
+	result, head := &protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: held == nil}, decided.Head()
+	if held != nil {
+		maps.Copy(head, holder(true, held, q.reasonToYield(held)))
+		if txn.RollingBack(held.Holder.Status) {
+			result.Exception = protocol.ExceptionLockKeyConflictFailFast
+		}
+	}
+	return result, head
+}
+
+// checkHolders returns the first lock that matters to the caller.
+func (q *decisionQuery) checkHolders(ctx context.Context, rows []storage.RowKey) error {
+	if err := q.checkAliases(ctx); err != nil {
+		return err
+	}
+	for len(rows) > 0 {
+		err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows)
+		held := lockHeld(err)
+		if held == nil || !q.ignores(held) {
+			return err
+		}
+		rows = slices.DeleteFunc(slices.Clone(rows), func(row storage.RowKey) bool { return row == held.Key })
+	}
+	return nil
+}
+
+// ignores reports whether the caller's statement cannot depend on the holders of a row. Without the cursor, it would
+// wait for ever at a row that writers hand to each other. Of several sharers, the store names the earliest.
+func (q *decisionQuery) ignores(held *storage.LockHeld) bool {
+	shares := held.Holder.Shared && q.Shared[held.Key] && held.Holder.Group == q.Groups[held.Key]
+	later := q.waits() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
+	return shares || later
+}
+
+// reasonToYield records the caller's wait, and returns a text if another transaction could fail because of it.
+func (q *decisionQuery) reasonToYield(held *storage.LockHeld) string {
+	if !q.waits() || q.XID == "" {
+		return ""
+	}
+	l, now := &q.c.locks, q.c.nowMillis()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, w := range l.queue.Dependents(q.XID) { // the graph lacks those that stand behind others in the queue
+		if w.XID == held.Holder.XID || w.Place == nil && now > (w.Since+w.Until)/2 {
+			return fmt.Sprintf("%s waits for a row of %s meanwhile", w.XID, q.XID)
+		}
+	}
+	wait := deadlock.Wait{Waiter: q.XID, Holder: held.Holder.XID, Row: "the decision on " + rowText(held.Key), Key: string(held.Key), Optional: true}
+	if cycle := l.graph.Add(wait, now, now+lockRetryWindow.Milliseconds()); cycle != nil {
+		return fmt.Sprintf("%s waits for a row of %s meanwhile", cycle[len(cycle)-1].Waiter, q.XID)
+	}
+	return ""
+}

@@ -1,0 +1,294 @@
+package isolation
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// test/schedules runs such statements in every order. These tests are about real waits, and about what it leaves out.
+
+const (
+	takeTea  = "UPDATE item SET sold = 1 WHERE id = 1 AND sold = 0"
+	takeRice = "UPDATE item SET sold = 1 WHERE id = 2 AND sold = 0"
+)
+
+// pollWatcher tells a test when a statement has begun to wait for a decision.
+type pollWatcher struct {
+	rm.Coordinator
+	checks atomic.Int32
+	polls  chan string
+}
+
+func (w *pollWatcher) Unwrap() rm.Coordinator { return w.Coordinator }
+
+func (w *pollWatcher) CheckDecided(ctx context.Context, x, resource, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
+	w.checks.Add(1)
+	decided, err := w.Coordinator.(interface {
+		CheckDecided(context.Context, string, string, string, ext.CheckDecided) (ext.Decided, error)
+	}).CheckDecided(ctx, x, resource, lockKey, q)
+	if q.Cursor != 0 {
+		select {
+		case w.polls <- x:
+		default:
+		}
+	}
+	return decided, err
+}
+
+// rivals are transactions of one service on the shop's database.
+type rivals struct {
+	*testing.T
+	*pollWatcher
+	place
+	node    string
+	manager *tm.Manager
+	db      *sql.DB
+}
+
+func openRivals(t *testing.T, p place, node string, cfg datasource.Config) *rivals {
+	openShop(t, p)
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{node}, ApplicationID: "shop"})
+	require.NoError(t, err)
+	r := &rivals{T: t, pollWatcher: &pollWatcher{Coordinator: c.RM(), polls: make(chan string)}, place: p, node: node, manager: c.TM()}
+	cfg.Driver, cfg.DSN = p.driver, p.dsn
+	r.db, err = datasource.Open(t.Context(), r.pollWatcher, cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+		assert.NoError(t, errors.Join(c.Close(ctx), r.db.Close()))
+	})
+	return r
+}
+
+func withRivals(t *testing.T, cfg datasource.Config, test func(r *rivals)) {
+	for name, open := range map[string]func(testing.TB) string{
+		"MariaDB": testenv.MariaDB, "MySQL": testenv.MySQL, "PostgreSQL": testenv.PostgreSQL, "SQLite": testenv.SQLite,
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			driver := map[string]string{"MariaDB": "mysql", "MySQL": "mysql", "PostgreSQL": "pgx", "SQLite": "sqlite"}[name]
+			test(openRivals(t, place{name, driver, open(t)}, servertest.Start(t), cfg))
+		})
+	}
+}
+
+// rival is an open global transaction.
+type rival struct {
+	*tm.Tx
+	ctx context.Context
+	r   *rivals
+}
+
+func (r *rivals) begin() rival {
+	tx, err := r.manager.Begin(r.Context(), tm.Options{Timeout: patience})
+	require.NoError(r, err)
+	r.Cleanup(func() { _ = tx.Rollback(context.Background()) })
+	return rival{tx, xid.NewContext(r.Context(), tx.XID()), r}
+}
+
+// count returns the rows that a statement has changed, or -1 for a duplicate key.
+func (v rival) count(statement string, args ...any) int64 {
+	if v.r.driver != "pgx" {
+		statement = strings.NewReplacer("$1", "?", "$2", "?", "::date", "").Replace(statement)
+	}
+	if rest, skips := strings.CutSuffix(statement, " ON CONFLICT DO NOTHING"); skips && v.r.driver == "mysql" {
+		statement = rest + " ON DUPLICATE KEY UPDATE id = id"
+	}
+	result, err := v.r.db.ExecContext(v.ctx, statement, args...)
+	if sqlerr.Duplicate(err) {
+		return -1
+	}
+	if !assert.NoError(v.r, err, statement) {
+		return -2
+	}
+	n, _ := result.RowsAffected()
+	return n
+}
+
+// waitsIn starts a statement, and returns when that waits for a decision.
+func (v rival) waitsIn(statement string, args ...any) <-chan int64 {
+	count := make(chan int64, 1)
+	go func() { count <- v.count(statement, args...) }()
+	for {
+		select {
+		case x := <-v.r.polls:
+			if x == xid.FromContext(v.ctx) {
+				return count
+			}
+		case n := <-count:
+			require.Fail(v.r, "it has not waited", "%s: %d rows", statement, n)
+		}
+	}
+}
+
+// awaitWarnings waits until the coordinator has counted so many answers from undecided rows.
+func (r *rivals) awaitWarnings(n int) {
+	require.EventuallyWithT(r, func(t *assert.CollectT) {
+		o, err := (&operator.Client{Server: r.node}).Overview(r.Context())
+		require.NoError(t, err)
+		require.Len(t, o.Hazards, 1)
+		require.EqualValues(t, ext.HazardUndecided, o.Hazards[0].Kind)
+		require.EqualValues(t, n, o.Hazards[0].Count)
+	}, patience, 20*time.Millisecond)
+	require.Empty(r, servertest.Hazards(r, r.node), "a warning needs no repair")
+}
+
+func (r *rivals) claimBehindTheHolder() {
+	for _, c := range []struct {
+		statement string
+		refused   int64
+	}{
+		{"INSERT INTO item VALUES (3, 'salt', 9, 0) ON CONFLICT DO NOTHING", 0},
+		{"INSERT INTO item VALUES (4, 'oil', 9, 0)", -1},
+		{takeTea, 0},
+		{"UPDATE item SET sold = 1 WHERE sku = 'rice' AND sold = 0", 0},
+		{"DELETE FROM item WHERE sku = 'oil'", 0},
+	} {
+		attempt, retry, third := r.begin(), r.begin(), r.begin()
+		require.EqualValues(r, 1, attempt.count(c.statement))
+		retried := retry.waitsIn(c.statement)
+		require.NoError(r, attempt.Rollback(r.Context()))
+		require.EqualValues(r, 1, <-retried, c.statement)
+		late := third.waitsIn(c.statement)
+		require.NoError(r, retry.Commit(r.Context()))
+		require.Equal(r, c.refused, <-late, c.statement)
+	}
+}
+
+func TestAClaimWaitsForTheHoldersDecision(t *testing.T) {
+	withRivals(t, datasource.Config{}, (*rivals).claimBehindTheHolder)
+}
+
+func TestAClaimWaitsOnASharedStore(t *testing.T) {
+	nodes := twoOn(t, testenv.Redis(t).StoreFlags())
+	for _, node := range nodes { // one of them is the arbiter
+		openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, datasource.Config{}).claimBehindTheHolder()
+	}
+}
+
+func TestAClaimByADateWaits(t *testing.T) {
+	withRivals(t, datasource.Config{}, func(r *rivals) {
+		_, err := r.db.Exec("CREATE TABLE visit (id INT PRIMARY KEY, visitor INT NOT NULL, day DATE NOT NULL, UNIQUE (visitor, day))")
+		require.NoError(r, err)
+		day := time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
+		for _, statements := range [][2]string{
+			{"INSERT INTO visit VALUES (1, $1, $2)", "INSERT INTO visit VALUES (2, $1, $2::date) ON CONFLICT DO NOTHING"},
+			{"DELETE FROM visit WHERE visitor = $1 AND day = $2", "DELETE FROM visit WHERE visitor = $1 AND day = $2::date"},
+		} {
+			holder, claimant := r.begin(), r.begin()
+			require.EqualValues(r, 1, holder.count(statements[0], 7, day))
+			claimed := claimant.waitsIn(statements[1], 7, day)
+			require.NoError(r, holder.Rollback(r.Context()))
+			require.EqualValues(r, 1, <-claimed)
+			require.NoError(r, claimant.Commit(r.Context()))
+		}
+	})
+}
+
+func TestAMissThroughAViewOrOutsideOfGlobalTransactionsWaits(t *testing.T) {
+	withRivals(t, datasource.Config{GlobalLocks: true}, func(r *rivals) {
+		_, err := r.db.Exec("CREATE VIEW offer AS SELECT id AS number, sold FROM item")
+		require.NoError(r, err)
+		holder, local := r.begin(), rival{ctx: r.Context(), r: r}
+		require.EqualValues(r, 1, holder.count(takeTea))
+		statement := "UPDATE offer SET sold = 1 WHERE number = 1 AND sold = 0"
+		if r.driver == "sqlite" { // whose views are not updatable
+			statement = takeTea
+		}
+		taken := local.waitsIn(statement)
+		require.NoError(r, holder.Rollback(r.Context()))
+		require.EqualValues(r, 1, <-taken)
+	})
+}
+
+// With this LockWait, a statement that waits for the holder hangs.
+func TestNoStatementWaitsWithoutNeed(t *testing.T) {
+	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
+		seller, other := r.begin(), r.begin()
+		require.EqualValues(r, 1, seller.count(sell))
+		require.EqualValues(r, 1, seller.count("INSERT INTO item VALUES (3, 'salt', 9, 0) ON CONFLICT DO NOTHING"))
+		require.EqualValues(r, 2, seller.count("UPDATE item SET kind = 1 WHERE sku IN ('tea', 'salt')"))
+		require.Zero(r, r.checks.Load(), "statements that change their rows ask nothing more")
+
+		require.Zero(r, other.count("INSERT INTO item VALUES (1, 'tea', 7, 0) ON CONFLICT DO NOTHING"), "the row exists whatever the seller does")
+		require.EqualValues(r, -1, other.count("INSERT INTO item VALUES (1, 'green tea', 7, 0)"))
+		require.Zero(r, seller.count(takeTea), "its own change")
+		require.Zero(r, other.count("UPDATE item SET sold = 0 WHERE id = 2 AND sold > 0"))
+		require.EqualValues(r, 1, seller.count(takeRice), "a miss keeps nobody from the row")
+	})
+}
+
+func TestAWaitThatRunsOutGivesTheAnswerWithAWarning(t *testing.T) {
+	withRivals(t, datasource.Config{}, func(r *rivals) {
+		holder, waiter, hurried := r.begin(), r.begin(), r.begin()
+		require.EqualValues(r, 1, holder.count(takeTea))
+		ctx, cancel := context.WithTimeout(hurried.ctx, 2*time.Second) // less than LockWait
+		defer cancel()
+		hurried.ctx = ctx
+		inTime := hurried.waitsIn(takeTea)
+		require.Zero(r, waiter.count(takeTea))
+		require.Zero(r, <-inTime)
+
+		asked := r.checks.Load()
+		require.Zero(r, waiter.count(takeTea))
+		require.Equal(r, asked+1, r.checks.Load(), "it does not wait for the same holder again")
+		r.awaitWarnings(3)
+	})
+}
+
+func TestAWaitThatWouldDeadlockEndsWithoutAVictim(t *testing.T) {
+	withRivals(t, datasource.Config{LockWait: time.Hour}, func(r *rivals) {
+		holder, waiter := r.begin(), r.begin()
+		require.EqualValues(r, 1, holder.count(takeTea))
+		require.EqualValues(r, 1, waiter.count(count))
+		missed, counted := waiter.waitsIn(takeTea), make(chan int64)
+		go func() { counted <- holder.count(count) }()
+		require.Zero(r, <-missed)
+		require.NoError(r, waiter.Commit(r.Context()))
+		require.EqualValues(r, 1, <-counted)
+		r.awaitWarnings(1)
+	})
+}
+
+func TestAWaitForADecisionLeavesItsConnectionToTheHolder(t *testing.T) {
+	for name, limit := range map[string]func(*datasource.Config) int{
+		"MaxConns":        func(cfg *datasource.Config) int { cfg.MaxConns = 1; return 0 },
+		"SetMaxOpenConns": func(*datasource.Config) int { return 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := datasource.Config{LockWait: time.Hour}
+			maxOpen := limit(&cfg)
+			r := openRivals(t, place{"MariaDB", "mysql", testenv.MariaDB(t)}, servertest.Start(t), cfg)
+			r.db.SetMaxOpenConns(maxOpen)
+			var missed <-chan int64
+			require.NoError(t, r.manager.Run(t.Context(), tm.Options{Timeout: patience}, func(ctx context.Context) error {
+				holder := rival{ctx: ctx, r: r}
+				require.EqualValues(r, 1, holder.count(takeTea))
+				missed = r.begin().waitsIn(takeTea)
+				require.EqualValues(r, 1, holder.count(takeRice))
+				return nil
+			}))
+			require.Zero(t, <-missed)
+		})
+	}
+}
