@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -21,6 +21,7 @@ BESIDE ?= 5m
 FAULTS ?=
 HISTORY ?=
 SCHEMAS ?= 200
+SCHEDULES ?=
 CASES ?= 100000
 SEED ?= $(shell date +%s)
 FAILOVER ?=
@@ -111,6 +112,9 @@ differential: ## AT against the bare drivers, with generated schemas, statements
 concurrent: ## concurrent transactions as plain SQL and under AT, at both isolation levels; SCHEMAS=10 SEED=42 shortens and repeats
 	go test -count=1 -v -timeout 24h ./test/differential -run 'Concurrent|Cancelled' -shops $(SCHEMAS) -seed $(SEED)
 
+schedules: ## AT against plain transactions, for each pair of statements in every order (half an hour); SCHEDULES='-sample 100 -seed 42' runs a part
+	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
+
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
@@ -175,7 +179,7 @@ overload: build ## a server on 15 % of a processor that is asked for three times
 
 docs: ## regenerate what is generated under docs/
 	go test ./server/config -run Documentation -update
-	go test ./protocol/ext ./server/txn ./server/api ./server/daemon -run Document -rewrite
+	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
 
 chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time

@@ -17,7 +17,7 @@ import (
 // and tests that drive other processes or repeat what the tests of the core do under it.
 var peripheral = []string{
 	"cmd", "samples", "script", "server/console", "test/compat", "test/differential", "test/failover", "test/javaclient",
-	"test/javatc", "test/sharding", "test/sidebyside", "test/upgrade",
+	"test/javatc", "test/schedules", "test/sharding", "test/sidebyside", "test/upgrade",
 }
 
 func isPeripheral(pkg string) bool {

@@ -1,0 +1,158 @@
+package schedules
+
+import (
+	"flag"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the list of anomalies into docs/guarantees.md")
+
+// anomaly is a difference from plain transactions that AT cannot prevent.
+type anomaly struct {
+	text string
+	// explains reports whether it can be the cause in a run of a scenario that admits it. If nil, it always can.
+	explains func(*scenario, run) bool
+	// witness returns a scenario that must still show it, or nil if the server has none.
+	witness func(*server) *scenario
+}
+
+// anomalies is the whole list. A schedule fails if it differs from plain transactions for another reason.
+var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, pendingDebit, endedWait, unprovenWait}
+
+var plainRead = &anomaly{
+	text: "Without `LockReads`, a plain `SELECT` or a subquery sees undecided values.",
+	witness: func(s *server) *scenario {
+		sc := pair(s.kind("update"), s.kind("select"), byKey, 0)
+		sc.settings.lockReads = false
+		return sc.at(s, autocommit, defaultLevel)
+	},
+}
+
+var unnamedRow = &anomaly{
+	text: "A statement that does not give a primary key or a unique value misses rows that an undecided transaction has deleted, " +
+		"or has moved out of its condition. A value that the database computes counts as not given.",
+	witness: func(s *server) *scenario {
+		return pair(s.kind("update"), s.kind("update"), byCondition, 0).at(s, autocommit, defaultLevel)
+	},
+}
+
+var otherRow = &anomaly{
+	text: "A foreign key can refuse a statement because of an undecided change of the row at its other end.",
+	witness: func(s *server) *scenario {
+		sc := scenario{setup: oneCart, mirrored: true, programs: []program{
+			statements("delete the cart", "DELETE FROM cart WHERE id = :id"),
+			statements("add a part", "INSERT INTO part VALUES (:ownid, :id)"),
+		}}
+		return sc.at(s, autocommit, defaultLevel)
+	},
+}
+
+var shortLock = &anomaly{
+	text: "A row that a transaction has missed, skipped or only read with `FOR UPDATE` is free again when its local transaction ends. " +
+		"Others may then change it before the global one does.",
+	witness: func(s *server) *scenario {
+		readThenWrite := program{"lock, then write in another local transaction", func(s *session) {
+			n := s.step("SELECT n FROM product WHERE id = :id FOR UPDATE").first
+			s.step("UPDATE product SET n = " + n + " + 1 WHERE id = :id")
+		}}
+		return scenario{setup: oneRow, mirrored: true, programs: []program{readThenWrite, readThenWrite}}.at(s, autocommit, defaultLevel)
+	},
+}
+
+var pendingDebit = &anomaly{
+	text: "The `RETURNING` of a [counter's](counters.md) debit includes the pending debits of others.",
+	witness: func(s *server) *scenario {
+		if s != postgreSQL {
+			return nil
+		}
+		debit := statements("debit returning", "UPDATE product SET n = n - 1 WHERE id = :id AND n >= 1 RETURNING n")
+		sc := scenario{setup: twoInStock, mirrored: true, programs: []program{debit, debit}, settings: settings{counters: true}}
+		return sc.at(s, autocommit, defaultLevel)
+	},
+}
+
+var endedWait = &anomaly{
+	text: "If the wait for a row's holder runs out or would deadlock, the statement answers from the undecided row, with a warning. " +
+		"That includes a later statement of a local transaction whose own lock in the database keeps the holder from rolling back: " +
+		"after a miss on a counter, or after it has waited there for the holder's local transaction.",
+	explains: func(sc *scenario, r run) bool {
+		return r.gaveUp && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
+	},
+	witness: func(s *server) *scenario {
+		// Each takes one row, and then finds the other's taken.
+		take := func(name, one, other string) program {
+			return statements(name, "UPDATE product SET n = 0 WHERE id = "+one+" AND n > 0", "UPDATE product SET n = 0 WHERE id = "+other+" AND n > 0")
+		}
+		sc := scenario{setup: twoRows, mirrored: true, programs: []program{take("take both", ":id", ":otherid"), take("take both in reverse", ":otherid", ":id")}}
+		return sc.at(s, autocommit, defaultLevel)
+	},
+}
+
+var unprovenWait = &anomaly{
+	text: "Seata's coordinator, older ones, and nodes that share a database or Redis do not remember rollbacks, so the statement reads its row again instead. " +
+		"That misses a rollback if another transaction changes the row in the same way at once, " +
+		"or if the statement cannot run again, as after a later statement's error or snapshot on PostgreSQL.",
+	explains: func(sc *scenario, _ run) bool { return sc.settings.sharedStore },
+	witness: func(s *server) *scenario {
+		if s != postgreSQL {
+			return nil
+		}
+		sc := pair(s.kind("update"), s.kind("update"), byKey, 0)
+		sc.settings.sharedStore = true
+		return sc.at(s, later, otherDefault)
+	},
+}
+
+// witnesses returns the scenario of each anomaly on a server.
+func witnesses(s *server) (all []*scenario) {
+	for _, a := range anomalies {
+		if sc := a.witness(s); sc != nil {
+			sc.witnessOf = a
+			all = append(all, sc)
+		}
+	}
+	return all
+}
+
+// listed returns the anomaly that explains a run which the oracle does not allow, or nil.
+func listed(s *server, sc *scenario, r run) *anomaly {
+	admitted := []*anomaly{sc.witnessOf}
+	switch {
+	case sc.witnessOf != nil || sc.strict:
+	case sc.unnamed:
+		admitted = append(admitted, unnamedRow)
+	case sc.shape == later && s == postgreSQL:
+		admitted = append(admitted, endedWait, unprovenWait)
+	case sc.shape == later:
+		admitted = append(admitted, endedWait)
+	}
+	for _, a := range admitted {
+		if a != nil && (a.explains == nil || a.explains(sc, r)) {
+			return a
+		}
+	}
+	return nil
+}
+
+func TestDocumentListsTheAnomalies(t *testing.T) {
+	const page, begin, end = "../../docs/guarantees.md", "<!-- anomalies: generated by make docs -->\n", "<!-- end of anomalies -->\n"
+	var list strings.Builder
+	for _, a := range anomalies {
+		list.WriteString("- " + a.text + "\n")
+	}
+	text, err := os.ReadFile(page)
+	require.NoError(t, err)
+	head, rest, found := strings.Cut(string(text), begin)
+	require.True(t, found, "%s has no line %q", page, begin)
+	was, tail, found := strings.Cut(rest, end)
+	require.True(t, found, "%s has no line %q", page, end)
+	if *rewrite {
+		require.NoError(t, os.WriteFile(page, []byte(head+begin+list.String()+end+tail), 0o600))
+		return
+	}
+	require.Equal(t, list.String(), was, "make docs brings the list in %s up to date", page)
+}

@@ -1,0 +1,134 @@
+package schedules
+
+import (
+	"context"
+	"errors"
+	"math"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// coordinator shows the requests of a service to the scheduler, and passes them to a real coordinator.
+//
+// A request that would wait there is repeated after each step instead, so that the scheduler knows of the wait without
+// looking. The order of several waiters is left to the simulator of the coordinator.
+type coordinator struct {
+	rm.Coordinator
+	// actors has an *actor for each XID.
+	actors      sync.Map
+	sharedStore bool
+}
+
+func (c *coordinator) Unwrap() rm.Coordinator { return c.Coordinator }
+
+// actorOf returns nil if a request has only rows that no other transaction uses.
+func (c *coordinator) actorOf(xid, lockKey string) *actor {
+	a, _ := c.actors.Load(xid)
+	for table := range strings.SplitSeq(lockKey, ";") {
+		if !strings.HasPrefix(table, "ledger:") && !strings.HasPrefix(table, "price:") {
+			return a.(*actor)
+		}
+	}
+	return nil
+}
+
+// request sends a request that waits for a held row if wait is positive. ask sends it with another wait.
+func (c *coordinator) request(what, xid, lockKey string, wait time.Duration, ask func(wait time.Duration) error) error {
+	a := c.actorOf(xid, lockKey)
+	if a == nil || wait > 0 && !a.isCaller() { // its statement is blocked in the database, where the scheduler sees it
+		return ask(wait)
+	}
+	a.stop(pause{state: requesting, what: what, concurrent: !a.isCaller()})
+	for repeated := false; ; repeated = true {
+		err := ask(0)
+		conflict, ok := errors.AsType[*rm.LockConflict](err)
+		if !ok || conflict.FailFast || wait <= 0 {
+			return err
+		}
+		if a.stop(pause{state: waiting, what: "for its " + what, repeated: repeated}) == expireChoice {
+			conflict.Deadlock, conflict.FailFast = true, true
+			return err
+		}
+	}
+}
+
+func (c *coordinator) RegisterBranch(ctx context.Context, r rm.Registration) (id int64, err error) {
+	err = c.request("registration", r.XID, r.LockKey, r.Wait, func(wait time.Duration) (err error) {
+		r.Wait = wait
+		id, err = c.Coordinator.RegisterBranch(ctx, r)
+		return err
+	})
+	if a := c.actorOf(r.XID, r.LockKey); a != nil && err == nil {
+		a.holdsRows.Store(true)
+	}
+	return id, err
+}
+
+func (c *coordinator) ReserveLocks(ctx context.Context, r rm.Reservation) error {
+	return c.request("reservation", r.XID, r.LockKey, r.Wait, func(wait time.Duration) error {
+		r.Wait = wait
+		return c.Coordinator.(rm.LockReserver).ReserveLocks(ctx, r)
+	})
+}
+
+func (c *coordinator) ReleaseLocks(ctx context.Context, r rm.Reservation) {
+	c.Coordinator.(rm.LockReserver).ReleaseLocks(ctx, r)
+}
+
+func (c *coordinator) CheckLocks(ctx context.Context, xid string, t protocol.BranchType, resource, lockKey string) error {
+	return c.AwaitLocks(ctx, xid, t, resource, lockKey, 0)
+}
+
+func (c *coordinator) AwaitLocks(ctx context.Context, xid string, t protocol.BranchType, resource, lockKey string, wait time.Duration) error {
+	return c.request("lock query", xid, lockKey, wait, func(wait time.Duration) error {
+		return c.Coordinator.(rm.LockAwaiter).AwaitLocks(ctx, xid, t, resource, lockKey, wait)
+	})
+}
+
+func (c *coordinator) AwaitLocksHolding(ctx context.Context, xid string, t protocol.BranchType, resource, lockKey string, wait time.Duration) error {
+	return c.request("lock query", xid, lockKey, wait, func(wait time.Duration) error {
+		return c.Coordinator.(rm.HoldingAwaiter).AwaitLocksHolding(ctx, xid, t, resource, lockKey, wait)
+	})
+}
+
+// CheckDecided lets the SDK poll, but holds each poll back until its answer is news.
+func (c *coordinator) CheckDecided(ctx context.Context, xid, resource, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
+	a, polls := c.actorOf(xid, lockKey), q.Cursor != 0
+	if a == nil {
+		return c.checkDecided(ctx, xid, resource, lockKey, q)
+	}
+	if !polls {
+		a.stop(pause{state: requesting, what: "check of its answer"})
+	}
+	for repeated := false; ; repeated = true {
+		decided, err := c.checkDecided(ctx, xid, resource, lockKey, q)
+		conflict, held := errors.AsType[*rm.LockConflict](err)
+		unchanged := held && !conflict.Deadlock && conflict.FailFast == a.hopeless
+		if polls && unchanged {
+			if a.stop(pause{state: waiting, what: "for the decision", repeated: repeated, optional: true}) == retryChoice {
+				continue
+			}
+			conflict.Deadlock, conflict.FailFast = true, true
+		}
+		a.hopeless = held && conflict.FailFast
+		return decided, err
+	}
+}
+
+func (c *coordinator) checkDecided(ctx context.Context, xid, resource, lockKey string, q ext.CheckDecided) (ext.Decided, error) {
+	if c.sharedStore && q.Cursor != 0 {
+		q.Cursor = math.MaxInt64
+	}
+	decided, err := c.Coordinator.(interface {
+		CheckDecided(context.Context, string, string, string, ext.CheckDecided) (ext.Decided, error)
+	}).CheckDecided(ctx, xid, resource, lockKey, q)
+	if c.sharedStore {
+		decided.CleanFor = 0
+	}
+	return decided, err
+}

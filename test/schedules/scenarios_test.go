@@ -1,0 +1,142 @@
+package schedules
+
+import (
+	"database/sql"
+	"fmt"
+	"strings"
+)
+
+// scenario is some programs with all that they run under.
+type scenario struct {
+	programs []program
+	// setup inserts the first rows. Each of its statements ends with a semicolon.
+	setup string
+	shape shape
+	level sql.IsolationLevel
+	// levelByBeginTx means that the program asks for the level, which is otherwise the default of its session.
+	levelByBeginTx bool
+	settings       settings
+	// unnamed means that its statements give no key, and strict that it admits no anomaly at all.
+	unnamed, strict bool
+	// witnessOf is the anomaly that it must show, or nil.
+	witnessOf *anomaly
+	// mirrored means that another scenario has the programs in the other order, so the first can always begin.
+	mirrored bool
+	isOracle bool
+}
+
+const (
+	noRow      = ""
+	oneRow     = "INSERT INTO product VALUES (:id, :code, 7, 1);"
+	twoRows    = oneRow + "INSERT INTO product VALUES (:otherid, NULL, 8, 1);"
+	twoInStock = "INSERT INTO product VALUES (:id, :code, 7, 2);"
+)
+
+func (sc *scenario) programNames() string {
+	var names []string
+	for _, p := range sc.programs {
+		names = append(names, p.name)
+	}
+	return strings.Join(names, " + ")
+}
+
+func (sc *scenario) String() string {
+	parts := []string{sc.programNames(), string(sc.shape), sc.level.String()}
+	for _, option := range []struct {
+		set  bool
+		name string
+	}{
+		{sc.levelByBeginTx, "by BeginTx"}, {sc.setup == noRow, "no row"}, {sc.settings.lockReads, "LockReads"},
+		{sc.settings.counters, "counters"}, {sc.settings.native, "batches"}, {sc.settings.sharedStore, "shared store"},
+	} {
+		if option.set {
+			parts = append(parts, option.name)
+		}
+	}
+	return strings.Join(parts, ", ")
+}
+
+// levelChoice is one of a server's two levels, and how a transaction gets it.
+type levelChoice struct {
+	index     int
+	byBeginTx bool
+}
+
+var (
+	defaultLevel = levelChoice{0, false}
+	otherDefault = levelChoice{1, false}
+	levelChoices = []levelChoice{defaultLevel, otherDefault, {1, true}}
+)
+
+// at returns the scenario in a shape and at a level.
+func (sc scenario) at(s *server, shape shape, level levelChoice) *scenario {
+	sc.shape = shape
+	sc.level = s.levels[level.index]
+	sc.levelByBeginTx = level.byBeginTx && shape != autocommit
+	sc.settings.otherDefault = level.index == 1 && !sc.levelByBeginTx
+	return &sc
+}
+
+// pair has two statements contend for one row, which is there unless the first would fail on it or skip it. An upsert
+// needs both setups, so variant chooses.
+func pair(one, other kind, by *addressing, variant int) scenario {
+	sc := scenario{programs: []program{one.program(by), other.program(by)}, setup: oneRow, mirrored: true}
+	if one.inserts() && (!one.upserts() || variant%2 == 0) {
+		sc.setup = noRow
+	}
+	sc.settings.lockReads = one.isPlainRead() || other.isPlainRead()
+	sc.settings.scripts = one.isScript() || other.isScript()
+	sc.unnamed = by == byCondition
+	return sc
+}
+
+// generated returns the scenarios of two statements, each once.
+func generated(s *server) (all []*scenario) {
+	seen := map[string]bool{}
+	add := func(sc *scenario) {
+		if name := fmt.Sprint(sc, sc.settings); !seen[name] {
+			seen[name] = true
+			all = append(all, sc)
+		}
+	}
+	kinds := kindsOf(s)
+	// Each kind meets each other in all three addressings and all three shapes, which rotate with the levels.
+	for i, one := range kinds {
+		for j, other := range kinds {
+			for k, by := range addressings {
+				add(pair(one, other, by, i+j+k).at(s, shapes[(i+j+k)%3], levelChoices[(i+2*j+2*k)%3]))
+			}
+		}
+	}
+	// A holder matters by what it does to the row. So these few meet each kind in every combination.
+	for _, holder := range []string{"insert", "update", "delete"} {
+		for _, other := range kinds {
+			for _, by := range []*addressing{byKey, byUnique} {
+				for _, sc := range inEachShape(s, pair(s.kind(holder), other, by, 0)) {
+					add(sc)
+				}
+			}
+		}
+	}
+	return all
+}
+
+// inEachShape returns a pair at both levels in each shape, with counters, in the batches of the native pool, and with a
+// coordinator on a shared store.
+func inEachShape(s *server, sc scenario) (all []*scenario) {
+	counted, batched, shared := sc, sc, sc
+	shared.settings.sharedStore = true
+	counted.settings.counters = true
+	batched.settings.native = true
+	for i, shape := range shapes {
+		all = append(all, sc.at(s, shape, defaultLevel), sc.at(s, shape, levelChoices[1+i%2]))
+		all = append(all, shared.at(s, shape, levelChoices[len(sc.programNames())%2]))
+		if strings.HasPrefix(sc.programs[0].name, "update") {
+			all = append(all, counted.at(s, shape, defaultLevel))
+		}
+		if s == postgreSQL && !sc.settings.scripts {
+			all = append(all, batched.at(s, shape, defaultLevel))
+		}
+	}
+	return all
+}

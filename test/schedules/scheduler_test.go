@@ -1,0 +1,384 @@
+package schedules
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// action is something that the scheduler can let a transaction do.
+type action string
+
+const (
+	stepChoice     action = "step"
+	commitChoice   action = "commit"
+	rollbackChoice action = "rollback"
+	// abortChoice is the rollback of a transaction that has failed.
+	abortChoice action = "abort"
+	// delayChoice holds a request to the coordinator back, until deliverChoice.
+	delayChoice   action = "delay"
+	deliverChoice action = "deliver"
+	// retryChoice repeats a request that waits for a row, and expireChoice ends the wait.
+	retryChoice  action = "retry"
+	expireChoice action = "expire"
+)
+
+// choice is an action of one transaction. request numbers those of the transaction, for delayChoice.
+type choice struct {
+	who     int
+	action  action
+	request int
+}
+
+type actorState uint8
+
+const (
+	running    actorState = iota // which includes being blocked in the database
+	ready                        // for a step or a decision
+	requesting                   // it is about to send a request to the coordinator
+	late                         // that request is held back
+	waiting                      // for a row, at the coordinator
+	done
+)
+
+// pause is where an actor has stopped for the scheduler.
+type pause struct {
+	actor   *actor
+	state   actorState
+	actions []action
+	// what describes a request.
+	what string
+	// concurrent means that the actor's own goroutine goes on meanwhile.
+	concurrent bool
+	// repeated means that it waits as before the last retry, and optional that its statement can do without the wait.
+	repeated, optional bool
+	resume             chan action
+}
+
+// actor is a transaction as the scheduler sees it.
+type actor struct {
+	scheduler *scheduler
+	who       int
+	name      string
+	goroutine string
+	result    result
+	// holdsRows means that it has registered a branch with rows that others may want.
+	holdsRows atomic.Bool
+	// hopeless means that the current statement has last been told of a deadlock, or of a holder that is rolling back.
+	// gaveUp means that a statement has answered all the same.
+	hopeless, gaveUp bool
+
+	// The rest belongs to the scheduler.
+	pause    pause
+	steps    int
+	requests int
+	// blocked means that it has been seen waiting in the database.
+	blocked bool
+}
+
+func goroutineHeader() string {
+	stack := make([]byte, 32)
+	header, _, _ := bytes.Cut(stack[:runtime.Stack(stack, false)], []byte("["))
+	return string(header) + "["
+}
+
+func (a *actor) started()  { a.goroutine = goroutineHeader() }
+func (a *actor) finished() { a.scheduler.events <- pause{actor: a, state: done} }
+
+// isCaller reports whether the calling goroutine is the actor's own.
+func (a *actor) isCaller() bool { return goroutineHeader() == a.goroutine }
+
+// awaitsGoroutine reports whether the actor's own goroutine has stopped for another one.
+func (a *actor) awaitsGoroutine() bool {
+	stacks := stackBuffers.Get().(*[]byte)
+	defer stackBuffers.Put(stacks)
+	_, state, _ := bytes.Cut((*stacks)[:runtime.Stack(*stacks, true)], []byte("\n"+a.goroutine))
+	return bytes.HasPrefix(state, []byte("chan receive")) || bytes.HasPrefix(state, []byte("sync.WaitGroup.Wait"))
+}
+
+var stackBuffers = sync.Pool{New: func() any { return new(make([]byte, 4<<20)) }}
+
+func (a *actor) stop(p pause) action {
+	p.actor, p.resume = a, make(chan action, 1)
+	a.scheduler.events <- p
+	select {
+	case chosen := <-p.resume:
+		return chosen
+	case <-a.scheduler.ctx.Done():
+		return expireChoice
+	}
+}
+
+func (a *actor) awaitTurn(actions ...action) action {
+	return a.stop(pause{state: ready, actions: actions})
+}
+
+// strategy makes the choices of one schedule.
+type strategy interface {
+	choose(enabled []choice) choice
+	// delays reports whether a request arrives late.
+	delays(choice) bool
+}
+
+// scheduler runs one schedule.
+type scheduler struct {
+	ctx      context.Context
+	db       *database
+	scenario *scenario
+	strategy strategy
+	actors   []*actor
+	events   chan pause
+	// delayed is the actor that has had a late request, and overtaken means that another one has acted since.
+	delayed   *actor
+	overtaken bool
+
+	mu         sync.Mutex
+	transcript []string
+}
+
+// run is a schedule that has ended.
+type run struct {
+	results []result
+	// gaveUp means that a committed transaction has gone on without the decision that it was waiting for, and blocked
+	// that this one has also waited in the database.
+	gaveUp, blocked bool
+	rows            string
+	transcript      string
+	err             error
+}
+
+// outcome is what the oracle must be able to give too.
+func (r run) outcome() string {
+	var text strings.Builder
+	for i, result := range r.results {
+		fmt.Fprintf(&text, "T%d %v; ", i+1, result)
+	}
+	return text.String() + "rows " + r.rows
+}
+
+// play runs one schedule under AT, or with plain transactions if the service is nil.
+func (d *database) play(sc *scenario, on *service, strategy strategy) run {
+	ctx, cancel := context.WithTimeout(d.t.Context(), patience)
+	defer cancel()
+	d.reset(sc.setup)
+	s := &scheduler{ctx: ctx, db: d, scenario: sc, strategy: strategy, events: make(chan pause, 64)}
+	for i := range sc.programs {
+		s.actors = append(s.actors, &actor{scheduler: s, who: i + 1, name: fmt.Sprint("T", i+1)})
+	}
+	var sessions sync.WaitGroup
+	for i, a := range s.actors {
+		sessions.Go(func() { (&session{actor: a, ctx: ctx, db: d, scenario: sc}).run(sc.programs[i], on) })
+	}
+	r := run{err: s.drive()}
+	if r.err != nil {
+		cancel()
+	}
+	sessions.Wait()
+	for _, a := range s.actors {
+		r.results = append(r.results, a.result)
+		if a.result.committed && a.gaveUp {
+			r.gaveUp = true
+			r.blocked = r.blocked || a.blocked
+		}
+		r.err = errors.Join(r.err, a.result.err)
+	}
+	r.rows = d.rows()
+	r.transcript = strings.Join(s.transcript, "\n")
+	return r
+}
+
+func (s *scheduler) note(line string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.transcript = append(s.transcript, "    "+line)
+}
+
+func (s *scheduler) in(states ...actorState) (found []*actor) {
+	for _, a := range s.actors {
+		if slices.Contains(states, a.pause.state) {
+			found = append(found, a)
+		}
+	}
+	return found
+}
+
+func (s *scheduler) resume(a *actor, with action) {
+	a.pause.resume <- with
+	a.pause = pause{state: running}
+}
+
+func (s *scheduler) drive() error {
+	for {
+		if err := s.settle(); err != nil {
+			return err
+		}
+		enabled, waiters := s.enabled(), s.in(waiting)
+		switch {
+		case len(s.in(done)) == len(s.actors):
+			return nil
+		case len(enabled) > 0:
+			c := s.strategy.choose(enabled)
+			s.act(s.actors[c.who-1], c.action)
+		case len(waiters) > 0: // the coordinator would find this deadlock, or the wait would run out
+			victim := waiters[max(slices.IndexFunc(waiters, func(a *actor) bool { return a.pause.optional }), 0)]
+			s.note(victim.name + "    stops waiting, as nothing else can go on")
+			s.resume(victim, expireChoice)
+		default: // the database will resolve it
+			select {
+			case p := <-s.events:
+				s.handle(p)
+			case <-s.ctx.Done():
+				return errors.New("the transactions block each other in the database")
+			}
+		}
+	}
+}
+
+func (s *scheduler) act(a *actor, what action) {
+	a.steps++
+	s.overtaken = s.overtaken || s.delayed != nil
+	if what == deliverChoice {
+		s.note(a.name + "    its request arrives")
+	}
+	s.resume(a, what)
+}
+
+// enabled lists what can happen next, without the choices that would repeat an equivalent schedule.
+func (s *scheduler) enabled() []choice {
+	var all []choice
+	for _, a := range s.in(ready, late) {
+		for _, action := range a.pause.actions {
+			all = append(all, choice{who: a.who, action: action})
+		}
+	}
+	if distinct := slices.DeleteFunc(slices.Clone(all), s.isRedundant); len(distinct) > 0 {
+		return distinct
+	}
+	return all
+}
+
+func (s *scheduler) isRedundant(c choice) bool {
+	a := s.actors[c.who-1]
+	switch {
+	case s.scenario.isOracle:
+		return false
+	case c.action == deliverChoice:
+		return !s.overtaken
+	case c.action == stepChoice: // another scenario has the programs in the other order
+		return s.scenario.mirrored && a.who > 1 && s.actors[0].steps == 0
+	case c.action == rollbackChoice && s.delayed != nil && len(s.in(done)) == len(s.actors)-1:
+		return true // nobody is left to notice, and the schedule without the late request has checked the undo
+	}
+	// A decision before any other transaction has begun makes the schedule serial.
+	return !slices.ContainsFunc(s.actors, func(other *actor) bool { return other != a && other.steps > 0 })
+}
+
+// settle returns when no transaction can go on by itself.
+func (s *scheduler) settle() error {
+	if err := s.awaitPauses(); err != nil {
+		return err
+	}
+	for retried := 0; retried < len(s.actors); retried++ {
+		a := s.actors[retried]
+		if a.pause.state != waiting {
+			continue
+		}
+		s.resume(a, retryChoice)
+		if err := s.awaitPauses(); err != nil {
+			return err
+		}
+		if !a.pause.repeated { // it may have freed rows for those before it
+			retried = -1
+		}
+	}
+	return nil
+}
+
+// firstLook and lastLook bound the growing intervals at which the database is asked for its waits.
+const firstLook, lastLook = 2 * time.Millisecond, 50 * time.Millisecond
+
+// awaitPauses returns when each transaction has paused, or is blocked in the database.
+func (s *scheduler) awaitPauses() error {
+	began := time.Now()
+	for interval := firstLook; ; {
+		active := s.active()
+		if len(active) == 0 {
+			return nil
+		}
+		select {
+		case p := <-s.events:
+			s.handle(p)
+		case <-time.After(interval):
+			interval = min(interval*3/2, lastLook)
+			blocked, err := s.areBlocked(len(active), time.Since(began))
+			if err != nil || blocked {
+				return err
+			}
+		case <-s.ctx.Done():
+			return errors.New("a step does not end")
+		}
+	}
+}
+
+// active returns the actors that are using the database, or are about to.
+func (s *scheduler) active() []*actor {
+	return slices.DeleteFunc(s.in(running, late), func(a *actor) bool {
+		if a.pause.concurrent && a.awaitsGoroutine() {
+			a.pause.concurrent = false
+		}
+		return a.pause.state == late && !a.pause.concurrent
+	})
+}
+
+func (s *scheduler) areBlocked(n int, after time.Duration) (bool, error) {
+	begun := slices.DeleteFunc(s.in(running, ready, late, waiting), func(a *actor) bool { return a.steps == 0 })
+	if len(begun) < 2 {
+		return false, nil
+	}
+	blocked, err := testenv.LockWaits(s.ctx, s.db.plain)
+	if err == nil && blocked < n && s.db.server == mySQL && after > 4*lastLook {
+		// MySQL does not list the waits of transactions that have only read. Taking a slow query for one only changes the order.
+		err = s.db.plain.QueryRowContext(s.ctx, "SELECT count(*) - 1 FROM information_schema.processlist "+
+			"WHERE db = DATABASE() AND command IN ('Query', 'Execute')").Scan(&blocked)
+	}
+	if err != nil || blocked < n || len(s.events) > 0 {
+		return false, err
+	}
+	for _, a := range s.active() {
+		a.blocked = true
+		if !a.pause.repeated {
+			a.pause.repeated = true
+			s.note(a.name + "    is blocked in the database")
+		}
+	}
+	return true, nil
+}
+
+func (s *scheduler) handle(p pause) {
+	a := p.actor
+	a.pause = p
+	if p.state == waiting && !p.repeated {
+		s.note(a.name + "    waits " + p.what)
+	}
+	if p.state != requesting {
+		return
+	}
+	a.requests++
+	if s.delayed != nil || len(s.in(ready)) == 0 || !s.strategy.delays(choice{a.who, delayChoice, a.requests}) {
+		s.resume(a, deliverChoice)
+		return
+	}
+	s.note(a.name + "    its " + p.what + " is late")
+	s.delayed = a
+	a.pause.state = late
+	a.pause.actions = []action{deliverChoice}
+}
