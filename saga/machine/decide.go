@@ -27,6 +27,9 @@ func (x *Execution) decideTask(t *task) *Failure {
 				break
 			}
 		}
+		if r.Status == Failed && s.CompensateState != "" && r.failsOnlyOutOfOrder(s) {
+			r.Status = Unknown
+		}
 		if len(s.status) > 0 && r.Failure == nil && r.Status == Running {
 			r.Status = doubtful(s)
 			return fault(fmt.Sprintf("state %s: no rule of Status holds for its result", s.Name))
@@ -44,6 +47,12 @@ func (x *Execution) decideTask(t *task) *Failure {
 		r.Status = Failed
 	}
 	return nil
+}
+
+// failsOnlyOutOfOrder reports whether a run has failed by a rule that the written order hides. By that order, which the
+// author may have meant, the run is compensated.
+func (r *Row) failsOnlyOutOfOrder(s *state) bool {
+	return explains(s.status, r) && !explains(s.written, r)
 }
 
 // doubtful is the status of a run whose result means nothing.

@@ -85,3 +85,24 @@ func TestStatusByTheWrittenOrderIsNotAnOperators(t *testing.T) {
 	assert.False(t, s.resolvedManually(&Row{Status: Succeeded, Failure: &Failure{Class: "NoMoney"}}))
 	assert.True(t, s.resolvedManually(&Row{Status: Skipped, Failure: &Failure{Class: "NoMoney"}}))
 }
+
+// By the written order the charge has succeeded and is refunded. Only UN both keeps that refund and stops the saga.
+func TestAHiddenFailureIsStillCompensated(t *testing.T) {
+	declined := Row{Failure: &Failure{Class: "X"}}
+	for _, c := range []struct {
+		rules string
+		run   Row
+		want  Status
+	}{
+		{`"true": "SU", "$Exception{X}": "FA"`, declined, Unknown},
+		{`"#root != false": "SU", "$Exception{X}": "FA"`, declined, Unknown},
+		{`"true": "UN", "#root == true": "SU", "$Exception{X}": "FA"`, declined, Unknown},
+		{`"true": "SU", "#root == false": "FA"`, Row{Output: false}, Unknown},
+		{`"true": "SU", "$Exception{X}": "FA"`, Row{Output: true}, Succeeded},
+		{`"$Exception{X}": "FA", "true": "SU"`, declined, Failed},
+	} {
+		s := stateWithStatus(t, c.rules)
+		s.CompensateState = "Refund"
+		assert.Equal(t, c.want, statusOfRun(t, s, c.run), c.rules)
+	}
+}

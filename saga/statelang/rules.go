@@ -89,6 +89,8 @@ func (p *parser) checkStatus(m *Machine, s *State) {
 		effect := "Qiao tries this rule first, but Java's engine never reaches it"
 		if slices.ContainsFunc(order[:slices.Index(order, i)], func(k int) bool { return when[k].covers(when[i]) }) {
 			effect = "this rule is never reached"
+		} else if r.Status == "FA" && s.Status[j].Status != "FA" && s.CompensateState != "" {
+			effect = "Qiao tries this rule first and takes its FA for UN, so that the step is compensated as in Java's engine, which never reaches it"
 		}
 		p.add(m, &p.warnings, child(s.Path+".Status", r.Expression),
 			"the earlier rule %q holds whenever this one does: %s; move it up, or remove it", s.Status[j].Expression, effect)
