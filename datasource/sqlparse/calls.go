@@ -1,6 +1,7 @@
 package sqlparse
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -55,19 +56,41 @@ func (s *source) calls() (all []Call) {
 var writeWords = []string{"INSERT", "UPDATE", "DELETE", "REPLACE", "MERGE", "TRUNCATE", "EXECUTE", "CALL"}
 
 // Body reports whether the body of a stored function may change rows by itself, and which other functions it calls.
-func Body(d schema.Dialect, body string) (writes bool, calls []Call) {
-	rules, err := dialectOf(d, 0)
+func Body(d schema.Dialect, body string) (writes bool, calls []Call) { return BodyIn(d, 0, body) }
+
+// BodyIn is Body for a session of MySQL that is in a mode.
+func BodyIn(d schema.Dialect, mode Mode, body string) (writes bool, calls []Call) {
+	s, err := scanScript(d, mode, body)
 	if err != nil {
 		return true, nil
 	}
-	s, err := scanAll(rules, body)
-	if err != nil {
-		return true, nil
+	return s.writes(), s.calls()
+}
+
+// MayWrite reports whether a text may change rows, by itself or by a function, in any mode in which it can be scanned.
+// It is true if there is no such mode.
+func MayWrite(d schema.Dialect, sql string) bool {
+	scanned := false
+	for _, mode := range modesFor(d, sql) {
+		s, err := scanScript(d, mode, sql)
+		if errors.Is(err, ErrSyntax) {
+			continue
+		}
+		if err != nil || s.writes() || len(s.calls()) > 0 {
+			return true
+		}
+		scanned = true
 	}
+	return !scanned
+}
+
+func (s *source) writes() bool {
 	for i := range s.tokens {
-		writes = writes || s.writesAt(i)
+		if s.writesAt(i) {
+			return true
+		}
 	}
-	return writes, s.calls()
+	return false
 }
 
 // Procedural describes the body of a PL/pgSQL function.
@@ -97,7 +120,7 @@ var selectWord = regexp.MustCompile(`(?i)['$]\s*(SELECT|WITH)\b`)
 // writesAt reports whether token i of a function's body may begin a statement that changes rows.
 func (s *source) writesAt(i int) bool {
 	switch {
-	case s.punct(i-1, '.'), s.word(i-1, "FOR"), s.word(i-2, "NO", "KEY"): // a name, or FOR NO KEY UPDATE
+	case s.punct(i-1, '.'), s.word(i-1, "FOR") && !s.endsSettings(i-1), s.word(i-2, "NO", "KEY"): // a name, or FOR NO KEY UPDATE
 		return false
 	case s.procedural && (s.word(i, "DO") || s.word(i, "EXECUTE") && s.punct(i+1, '(')):
 		return s.quotesWrite(i)
@@ -111,6 +134,16 @@ func (s *source) writesAt(i int) bool {
 		return s.updatesJoins && s.word(i, "UPDATE")
 	}
 	return slices.ContainsFunc(writeWords, func(word string) bool { return s.word(i, word) })
+}
+
+// endsSettings reports whether token i is the FOR of MariaDB's SET STATEMENT … FOR, which a statement follows.
+func (s *source) endsSettings(i int) bool {
+	for i--; i >= 0 && !s.punct(i, ';') && !s.word(i, "FOR"); i-- {
+		if s.word(i, "SET", "STATEMENT") && !s.punct(i+2, '=') { // not a column of that name
+			return true
+		}
+	}
+	return false
 }
 
 // quotesWrite reports whether the code that DO or EXECUTE (…) at token i runs may change rows, judging by all strings of

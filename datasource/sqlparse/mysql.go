@@ -24,6 +24,29 @@ const SessionMode = "CONCAT(@@sql_mode, ',', @@character_set_client)"
 // DependsOnMode reports whether the quotes of a text may end elsewhere in another Mode.
 func DependsOnMode(sql string) bool { return strings.Contains(sql, `\`) || dependsOnCharset(sql) }
 
+// modesFor returns a Mode for each way in which sessions may cut a text into tokens.
+func modesFor(d schema.Dialect, sql string) (all []Mode) {
+	if d != schema.MySQL {
+		return []Mode{0}
+	}
+	var matters Mode
+	if strings.Contains(sql, `"`) {
+		matters |= ANSIQuotes
+	}
+	if strings.Contains(sql, `\`) {
+		matters |= PlainBackslashes
+	}
+	if dependsOnCharset(sql) {
+		matters |= charsetBits
+	}
+	for mode := range modes {
+		if mode&^matters == 0 {
+			all = append(all, mode)
+		}
+	}
+	return all
+}
+
 // ModeOf reads the value of SessionMode, or that of sql_mode alone.
 func ModeOf(variable string) (m Mode) {
 	for name := range strings.SplitSeq(variable, ",") {

@@ -23,7 +23,10 @@ import (
 const credit = "UPDATE account SET balance = balance + 10 WHERE id = 2"
 
 // onUnprivileged runs a test on each database, with a data source whose user has only the privileges that XA needs.
-func onUnprivileged(t *testing.T, test func(t *testing.T, e *env)) {
+func onUnprivileged(t *testing.T, test func(t *testing.T, e *env)) { onUnprivilegedWith(t, nil, test) }
+
+// onUnprivilegedWith also sets variables of MySQL's sessions.
+func onUnprivilegedWith(t *testing.T, variables map[string]string, test func(t *testing.T, e *env)) {
 	user := "u" + strings.ToLower(rand.Text()[:12])
 	parts := map[string]func(*testing.T){"PostgreSQL": func(t *testing.T) {
 		dsn := testenv.PostgreSQL(t)
@@ -50,6 +53,7 @@ func onUnprivileged(t *testing.T, test func(t *testing.T, e *env)) {
 				e.exec(t.Context(), "GRANT XA_RECOVER_ADMIN ON *.* TO "+user)
 			}
 			cfg.User, cfg.Passwd = user, "plain"
+			cfg.Params = variables
 			e.inner, err = mysql.NewConnector(cfg)
 			require.NoError(t, err)
 			test(t, e.again(xa.Config{}))
@@ -112,6 +116,19 @@ func TestSelfDeadlock(t *testing.T) {
 			check()
 		}
 		e.clean()
+	})
+}
+
+func TestSelfDeadlockInADoubleByteCharacterSet(t *testing.T) {
+	onUnprivilegedWith(t, map[string]string{"character_set_client": "gbk"}, func(t *testing.T, e *env) {
+		if e.server == "PostgreSQL" { // which names the holder to every user
+			return
+		}
+		const update = "UPDATE account SET balance = 0 WHERE id = 2 AND LENGTH('\xd5\\') > 0"
+		ctx, x := e.global()
+		require.NoError(t, <-e.start(ctx, update))
+		assert.ErrorIs(t, <-e.start(ctx, credit), xa.ErrSelfDeadlock)
+		e.commit(x)
 	})
 }
 

@@ -85,13 +85,22 @@ func (w *waiter) needsOwnRows(ctx context.Context) bool {
 }
 
 func (d *mysqlDatabase) blocker(ctx context.Context, t *localTx, f footprint, among []*branch) (_ *branch, failed error) {
-	r, wanted := t.conn.res, f.parse()
-	if r.switchesDatabases.Load() || wanted == nil || wanted.Limit.SQL != "" { // with LIMIT it may stop short of the row
+	r := t.conn.res
+	if r.switchesDatabases.Load() || sqlparse.MySQL == nil {
+		return nil, nil
+	}
+	var setting string // of the sessions in which overlap runs the conditions; they have the application's DSN
+	if err := r.pool.QueryRowContext(ctx, "SELECT "+sqlparse.SessionMode+" LIMIT 1").Scan(&setting); err != nil {
+		return nil, err
+	}
+	mode := sqlparse.ModeOf(setting)
+	wanted := f.parse(mode)
+	if wanted == nil || wanted.Limit.SQL != "" { // with LIMIT it may stop short of the row
 		return nil, nil
 	}
 	for _, b := range among {
 		for _, f := range b.tx.footprints {
-			locked := f.parse()
+			locked := f.parse(mode)
 			if locked == nil || locked.table() != wanted.table() {
 				continue
 			}
@@ -115,15 +124,12 @@ type rowSet struct {
 var unrepeatable = regexp.MustCompile(`(?i)\B@|\b(SELECT|SKIP)\b`)
 
 // parse returns nil unless the statement locks rows of one table that another session can select without side effects.
-func (f footprint) parse() *rowSet {
-	if sqlparse.MySQL == nil {
-		return nil
-	}
-	st, err := sqlparse.MySQL.Parse(f.query, 0)
+func (f footprint) parse(mode sqlparse.Mode) *rowSet {
+	st, err := sqlparse.MySQL.Parse(f.query, mode)
 	if err != nil || st.Kind == sqlparse.Read || st.Kind == sqlparse.Local || st.Joined != nil || st.Params != len(f.args) {
 		return nil
 	}
-	if _, calls := sqlparse.Body(schema.MySQL, st.Where.SQL); len(calls) > 0 || st.Before.SQL != "" ||
+	if _, calls := sqlparse.BodyIn(schema.MySQL, mode, st.Where.SQL); len(calls) > 0 || st.Before.SQL != "" ||
 		unrepeatable.MatchString(st.Where.SQL+" "+st.ForUpdateSuffix) {
 		return nil
 	}
