@@ -30,6 +30,8 @@ type statement struct {
 	args  []driver.NamedValue
 	// unprepared: it is an Exec of the connection, not of a prepared statement.
 	unprepared bool
+	// writes: the database has refused it in a read-only transaction, whatever its text shows.
+	writes bool
 	// result is nil for a query, and until the statement has succeeded.
 	result driver.Result
 }
@@ -183,6 +185,7 @@ func (c *conn) query(ctx context.Context, st *statement, run func(context.Contex
 			if err == nil || !c.res.db.refusedWrite(err) {
 				return owned, err
 			}
+			st.writes = true
 		}
 		err = c.autocommit(ctx, global, st, func() error {
 			if err := work(); err != nil {

@@ -19,7 +19,7 @@ var (
 // track makes the commit of the global transaction wait for the branch, if st is its first write. st may be nil.
 func (t *localTx) track(st *statement) (err error) {
 	cfg := &t.conn.res.cfg
-	if t.op != nil || st == nil || !mayWrite(cfg.Dialect, st.query) {
+	if t.op != nil || st == nil || !st.writes && !mayWrite(cfg.Dialect, st.query) {
 		return nil
 	}
 	if t.op, err = t.caller.StartWrite(t.xid, "an XA branch on "+protocol.HideCredentials(cfg.ResourceID)); err != nil {
@@ -33,8 +33,7 @@ func (t *localTx) track(st *statement) (err error) {
 func mayWrite(d schema.Dialect, query string) bool {
 	switch verb := sqlparse.Verb(d, query); {
 	case readVerbs[verb], verb == "SET", verb == "SAVEPOINT", verb == "RELEASE", verb == "ROLLBACK":
-		writes, calls := sqlparse.Body(d, query)
-		return writes || len(calls) > 0
+		return sqlparse.MayWrite(d, query) // in any mode, since asking the session would cost a round trip
 	}
 	return true
 }

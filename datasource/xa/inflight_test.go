@@ -62,11 +62,15 @@ func TestWhatACommitAwaits(t *testing.T) {
 		e.exec(t.Context(), "CREATE FUNCTION spend() RETURNS INT "+map[bool]string{false: "DETERMINISTIC"}[e.server == "PostgreSQL"]+" RETURN 1")
 		expired, cancel := context.WithCancel(t.Context())
 		cancel()
-		for query, awaited := range map[string]bool{
+		queries := map[string]bool{
 			credit: true, "SELECT spend()": true, "SAVEPOINT a": false,
 			"SELECT COUNT(*) FROM account WHERE id IN (1, 2) AND (balance > 0)": false,
 			"SELECT id FROM account FOR UPDATE":                                 false,
-		} {
+		}
+		if e.server == "MariaDB" {
+			queries["SET STATEMENT max_statement_time = 9 FOR "+credit] = true
+		}
+		for query, awaited := range queries {
 			ctx, x := e.global()
 			group := inflight.Open(x)
 			defer group.Close()
@@ -104,5 +108,23 @@ func TestWhatACommitAwaits(t *testing.T) {
 			require.NoError(t, err)
 			assert.ErrorContains(t, failures.Write, cause)
 		}
+	})
+}
+
+// Only the database can tell that a view calls a function that writes.
+func TestAQueryThatTheDatabaseFindsToWriteIsAWrite(t *testing.T) {
+	on(t, func(t *testing.T, e *env) {
+		body := "DETERMINISTIC BEGIN " + credit + "; RETURN 1; END"
+		if e.server == "PostgreSQL" {
+			body = "LANGUAGE sql AS '" + credit + " RETURNING 1'"
+		}
+		e.exec(t.Context(), "CREATE FUNCTION spend() RETURNS INT "+body)
+		e.exec(t.Context(), "CREATE VIEW spent AS SELECT spend() AS n")
+		ctx, x := e.global()
+		group := inflight.Open(x)
+		defer group.Close()
+		_, err := group.Seal(t.Context(), time.Now().Add(patience))
+		require.NoError(t, err)
+		assert.ErrorIs(t, e.db.QueryRowContext(ctx, "SELECT n FROM spent").Scan(new(int)), rm.ErrNotActive)
 	})
 }

@@ -74,3 +74,19 @@ func TestReads(t *testing.T) {
 	assert.True(t, reads(schema.MySQL, 0, hidden))
 	assert.False(t, reads(schema.MySQL, sqlparse.PlainBackslashes, hidden))
 }
+
+func TestMayWrite(t *testing.T) {
+	for query, want := range map[string]bool{
+		"SELECT '\xd5\\', spend() -- '": true, // in gbk
+		`SELECT 'C:\', spend() -- '`:    true, // with NO_BACKSLASH_ESCAPES
+		`SELECT "spend"()`:              true, // with ANSI_QUOTES
+		"SELECT 'a":                     true,
+		"SELECT 1 /*!, spend() */":      true,
+		"SET STATEMENT sql_mode = '' FOR INSERT INTO t VALUES (1)":   true,
+		"SET STATEMENT sql_mode = '' FOR SELECT a FROM t FOR UPDATE": false,
+		"SELECT '\xd5\\'": false,
+		`SELECT a FROM t WHERE b LIKE 'it\'s\_%' AND c = "update"`: false,
+	} {
+		assert.Equal(t, want, mayWrite(schema.MySQL, query), "%q", query)
+	}
+}
