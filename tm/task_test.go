@@ -79,6 +79,17 @@ func TestTasksEndWithTheirTx(t *testing.T) {
 	}
 }
 
+func TestACommitLeavesTheContextOfADetachedTaskAlive(t *testing.T) {
+	var kept context.Context
+	require.NoError(t, tm.New(newRecorder()).Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+		return tm.Go(context.WithoutCancel(ctx), func(ctx context.Context) error {
+			kept = ctx
+			return nil
+		})
+	}))
+	require.NoError(t, kept.Err())
+}
+
 func TestTasksEndBeforeTheirHandlerReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tasks := lingering{cleanup: time.Second}

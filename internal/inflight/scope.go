@@ -32,9 +32,9 @@ type Scope struct {
 	later string
 	// writes has those that are running. It is nil until the first.
 	writes map[*Op]struct{}
-	// tasks counts those that are running, and cancels has an element for each that was ever started.
+	// tasks counts those that are running, and started has all.
 	tasks   int
-	cancels []context.CancelFunc
+	started []task
 	// changed, if not nil, is closed when a task ends or the scope fails.
 	changed chan struct{}
 	err     error
@@ -156,7 +156,7 @@ func (s *Scope) fail(err error) {
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.cancels == nil
+	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.started == nil
 }
 
 // End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.

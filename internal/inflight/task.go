@@ -18,10 +18,17 @@ var ErrTask = errors.New("a function of tm.Go failed")
 
 var errEnded = errors.New("tm.Go was called after the function or handler had returned")
 
+type task struct {
+	cancel context.CancelFunc
+	// detached means that its caller's context never ends. Work that outlives the task may rely on that.
+	detached bool
+}
+
 // Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
+	detached := ctx.Done() == nil
 	ctx, cancel := context.WithCancel(ctx)
-	if err := s.addTask(cancel); err != nil {
+	if err := s.addTask(task{cancel, detached}); err != nil {
 		defer cancel()
 		if err == errEnded {
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: err.Error()})
@@ -42,7 +49,7 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 	return nil
 }
 
-func (s *Scope) addTask(cancel context.CancelFunc) error {
+func (s *Scope) addTask(t task) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -52,7 +59,7 @@ func (s *Scope) addTask(cancel context.CancelFunc) error {
 		return errEnded
 	}
 	s.tasks++
-	s.cancels = append(s.cancels, cancel) // not called when the task ends: tasks that it has started may use its context
+	s.started = append(s.started, t) // not cancelled when it ends: tasks that it has started may use its context
 	return nil
 }
 
@@ -73,12 +80,14 @@ const stopGrace = 3 * time.Second
 // logs a warning if it gives up.
 func (s *Scope) StopTasks(ctx context.Context, log *slog.Logger) {
 	s.mu.Lock()
-	cancels := s.cancels
+	started, busy := s.started, s.tasks > 0
 	s.mu.Unlock()
-	for _, cancel := range cancels {
-		cancel()
+	for _, t := range started {
+		if busy || !t.detached {
+			t.cancel()
+		}
 	}
-	if !s.Busy() {
+	if !busy {
 		return
 	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
@@ -116,7 +125,7 @@ func (s *Scope) Busy() bool {
 func (s *Scope) HasTasks() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.cancels != nil
+	return s.started != nil
 }
 
 // wait releases s.mu meanwhile.
