@@ -3,6 +3,8 @@ package sqlparse
 import (
 	"strconv"
 	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // Equality is a condition that every row of a statement meets: Column equals one of Values, as the database compares
@@ -16,26 +18,28 @@ type Equality struct {
 // maxNesting bounds how many parentheses equalities looks into, since it passes over the tokens once for each.
 const maxNesting = 32
 
-// equalities returns the equalities among the conjuncts of a condition.
-func (w *walker) equalities(condition span) (all []Equality) {
+// readEqualities adds the equalities and key lists among the conjuncts of a condition to the statement.
+func (w *walker) readEqualities(condition span) {
 	if condition.empty() || w.tokens[condition.from].depth > maxNesting {
-		return nil
+		return
 	}
 	for _, p := range w.conjuncts(condition) {
 		if inner := w.unwrapped(p); inner != p {
-			all = append(all, w.equalities(inner)...)
+			w.readEqualities(inner)
 		} else if e, ok := w.equality(p); ok {
-			all = append(all, e)
+			w.st.Equalities = append(w.st.Equalities, e)
+		} else if l, ok := w.keyList(p); ok {
+			w.st.KeyLists = append(w.st.KeyLists, l)
 		}
 	}
-	return all
 }
 
 // setEqualities gives tables the equalities of the source's own WHERE. Each gets those of unqualified columns.
 func (s *source) setEqualities(tables ...*Statement) {
 	found, _ := s.sections(0)
 	for _, t := range tables {
-		t.Equalities = (&walker{source: s, st: t}).equalities(found[sectionWhere])
+		t.Equalities, t.KeyLists = nil, nil
+		(&walker{source: s, st: t}).readEqualities(found[sectionWhere])
 	}
 }
 
@@ -132,12 +136,28 @@ func (w *walker) columnName(p span) (string, bool) {
 	return "", false
 }
 
-// uncast returns the token x of x::type, and any other span as it is.
+// uncast returns the token x of PostgreSQL's x::type and CAST(x AS type), and any other span as it is.
 func (w *walker) uncast(p span) span {
-	if _, named := w.name(p.from + 3); named && p.to-p.from == 4 && w.punct(p.from+1, ':') && w.punct(p.from+2, ':') {
+	switch {
+	case w.Dialect != schema.PostgreSQL:
+	case w.punct(p.from+1, ':') && w.punct(p.from+2, ':') && w.isType(span{p.from + 3, p.to}):
 		return span{p.from, p.from + 1}
+	case w.word(p.from, "CAST") && w.punct(p.from+1, '(') && w.word(p.from+3, "AS") && w.isType(span{p.from + 4, p.to - 1}):
+		return span{p.from + 2, p.from + 3}
 	}
 	return p
+}
+
+// isType reports whether a span is one name, perhaps with a length and brackets behind it.
+func (w *walker) isType(p span) bool {
+	if w.punct(p.to-2, '[') && w.punct(p.to-1, ']') {
+		p.to -= 2
+	}
+	if p.to-p.from == 4 && w.punct(p.from+1, '(') && w.punct(p.from+3, ')') {
+		p.to -= 3
+	}
+	_, named := w.name(p.from)
+	return named && p.to-p.from == 1
 }
 
 // constant reads a placeholder, or a literal whose value is certain.

@@ -28,6 +28,7 @@ func FuzzParse(f *testing.F) {
 		"INSERT INTO t (a) VALUES ($1) ON CONFLICT DO NOTHING RETURNING a",
 		"DELETE FROM t USING u WHERE t.id = u.id /* /* */ */",
 		"SELECT a, b FROM t WHERE id = $1 FOR NO KEY UPDATE OF t SKIP LOCKED",
+		"DELETE FROM t WHERE (a, b) IN ((1, CAST(2 AS int))) AND c = ANY(ARRAY[1, 2]) AND d = ANY('{1}'::int[])",
 		"ROLLBACK TO SAVEPOINT \"S\"",
 		"UPDATE t AS x SET a = u.a FROM u JOIN v ON v.id = u.id WHERE u.id = x.id",
 		"WITH c (k) AS (SELECT id FROM u) UPDATE t SET a = 1 WHERE id IN (SELECT k FROM c) RETURNING id",

@@ -76,7 +76,7 @@ func parse(d schema.Dialect, mode Mode, sql string, grammar func(*source, *State
 	case st.Joined == nil:
 		found, head := src.sections(0)
 		w := &walker{source: src, st: st}
-		st.Equalities = w.equalities(found[sectionWhere])
+		w.readEqualities(found[sectionWhere])
 		if st.Deltas = w.deltas(head); st.Kind == Update {
 			st.Conditions = w.conditions(found[sectionWhere])
 		}

@@ -190,7 +190,7 @@ func (r *readFinder) addBlock(whole span) {
 		return
 	}
 	if b.items == 1 {
-		b.tables[0].Equalities = (&walker{source: &own, st: b.tables[0]}).equalities(found[sectionWhere])
+		(&walker{source: &own, st: b.tables[0]}).readEqualities(found[sectionWhere])
 	}
 	if r.snapshots && found[sectionLock].empty() {
 		r.added[whole.to] = " FOR UPDATE"

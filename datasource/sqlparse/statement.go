@@ -126,6 +126,8 @@ type Statement struct {
 	// SELECT … FOR UPDATE, in their order. The WHERE may have other conjuncts as well. In a join, each table has those
 	// whose column it qualifies, and all that are unqualified.
 	Equalities []Equality
+	// KeyLists are its conjuncts that compare several columns with constants at once, or one with an array.
+	KeyLists []KeyList
 
 	// Joined is what a statement says about several tables, nil if it has one.
 	// Schema and Table are then those of the first.

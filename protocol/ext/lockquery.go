@@ -139,7 +139,7 @@ func ParseCheckTables(lockKey string) (e CheckTables) {
 // at once, takes no place in the queue, and is repeated while the caller waits. The answer has a Decided. It is lockable
 // unless another transaction holds one of the rows, which a Conflict then names, with the exception code of a
 // fail-fast conflict if that one rolls back. A deadlock tells the caller to stop waiting, because others wait for it; they
-// never become the victim instead. The request also has `qiao-wait=0`, so older nodes take it for a CheckRows.
+// never become the victim instead. The request also has a `qiao-wait` of 0, so older nodes take it for a CheckRows.
 type CheckDecided struct {
 	// 0 at first, and then the cursor of the first answer. Transactions that have begun since are no obstacle.
 	Cursor int64 `head:"qiao-decided"`

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -13,6 +12,9 @@ import (
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
+
+// maxSingleChecks bounds the requests to a remote store for one decisionQuery.
+const maxSingleChecks = 32
 
 // decisionQuery is an ext.CheckDecided. It stays out of the queue: its caller wants no row, and must keep nobody from one.
 type decisionQuery struct {
@@ -74,13 +76,18 @@ func (q *decisionQuery) checkHolders(ctx context.Context, rows []storage.RowKey)
 	if err := q.checkAliases(ctx); err != nil {
 		return err
 	}
-	for len(rows) > 0 {
-		err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows)
-		held := lockHeld(err)
-		if held == nil || !q.ignores(held) {
+	err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows)
+	if held := lockHeld(err); held == nil || !q.ignores(held) {
+		return err
+	}
+	if len(rows) > maxSingleChecks && !q.c.near { // the caller waits without need
+		return err
+	}
+	for i := range rows {
+		err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows[i:i+1])
+		if held := lockHeld(err); err != nil && (held == nil || !q.ignores(held)) {
 			return err
 		}
-		rows = slices.DeleteFunc(slices.Clone(rows), func(row storage.RowKey) bool { return row == held.Key })
 	}
 	return nil
 }

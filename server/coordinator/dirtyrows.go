@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -63,6 +64,9 @@ func (d *dirtyRows) noteRelease(was, next *storage.State, clock func() time.Time
 }
 
 func appendRows(rows []uint64, b *storage.Branch) []uint64 {
+	if ext.LocksOnly(b.ApplicationData) { // it has changed nothing
+		return rows
+	}
 	_ = storage.EachRowAt(b.LockKey, func(table, pk string, _ int) error { // the store has accepted the key
 		rows = append(rows, rowHash(table, pk))
 		return nil

@@ -58,7 +58,7 @@ func TestNoCycleIsRemembered(t *testing.T) {
 				require.Equal(t, cycle[i].Holder, cycle[(i+1)%len(cycle)].Waiter, "seed %d: %v", seed, cycle)
 			}
 			for waiter := range g.waits {
-				require.Nil(t, g.path(waiter, waiter, now), "seed %d", seed)
+				require.Nil(t, g.path(waiter, waiter, now, true), "seed %d", seed)
 			}
 		}
 	}

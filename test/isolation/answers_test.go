@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"log/slog"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -141,6 +143,13 @@ func (v rival) waitsIn(statement string, args ...any) <-chan int64 {
 	}
 }
 
+// collectWarnings diverts those of the transaction's statements to a queue.
+func (v *rival) collectWarnings() *hazard.Queue {
+	c := &hazard.Client{Logger: slog.New(slog.DiscardHandler)}
+	v.ctx = hazard.NewContext(v.ctx, c)
+	return &c.Unsent
+}
+
 // awaitWarnings waits until the coordinator has counted so many answers from undecided rows.
 func (r *rivals) awaitWarnings(n int) {
 	require.EventuallyWithT(r, func(t *assert.CollectT) {
@@ -201,6 +210,30 @@ func TestAClaimByADateWaits(t *testing.T) {
 			require.NoError(r, holder.Rollback(r.Context()))
 			require.EqualValues(r, 1, <-claimed)
 			require.NoError(r, claimant.Commit(r.Context()))
+		}
+	})
+}
+
+func TestEachWayToNameARowWaits(t *testing.T) {
+	withRivals(t, datasource.Config{}, func(r *rivals) {
+		conditions := []string{"(id, sku) IN ((1, 'tea'), (5, 'salt'))", "(kind, sku) = (7, 'tea')", "(id) IN ((1))"}
+		if r.driver == "pgx" {
+			conditions = append(conditions, "id = ANY('{1, 5}')", `sku = ANY('{"tea",NULL}'::text[])`, "id = ANY(ARRAY[5, 1])",
+				"id = ANY($1)", "id = CAST(1 AS int)", "sku = 'tea'::varchar(9)")
+		}
+		for _, condition := range conditions {
+			var args []any
+			if strings.Contains(condition, "$1") {
+				args = []any{[]int64{5, 1}}
+			}
+			holder, claimant := r.begin(), r.begin()
+			require.EqualValues(r, 1, holder.count(takeTea))
+			claimed := claimant.waitsIn("UPDATE item SET sold = 1 WHERE sold = 0 AND "+condition, args...)
+			require.NoError(r, holder.Rollback(r.Context()))
+			require.EqualValues(r, 1, <-claimed, condition)
+			require.NoError(r, claimant.Rollback(r.Context()))
+			_, err := r.manager.Wait(r.Context(), claimant.XID())
+			require.NoError(r, err)
 		}
 	})
 }

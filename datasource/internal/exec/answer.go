@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol"
@@ -28,8 +29,8 @@ var (
 )
 
 const (
-	// maxRechecks bounds how often a statement finds its rows free, but not proven clean.
-	maxRechecks = 8
+	// maxLateRechecks bounds how often rows are read again after the deadline, because they were free but not proven clean.
+	maxLateRechecks = 8
 	// rollbackWait is how long a rollback may take before the waiter's own locks are suspected.
 	rollbackWait = time.Second
 )
@@ -40,15 +41,15 @@ type answerCheck struct {
 	// canStartOver means that it serves a call of several statements, before which the transaction was restartable.
 	canStartOver bool
 	deadline     time.Time
-	rechecks     int
+	lateRechecks int
 	// accepted has the identities of dependencies that need no further check: with nil if an earlier attempt has proved
 	// the answer, and otherwise with the reason for a warning.
 	accepted map[string]error
 }
 
 // start precedes a statement.
-func (a *answerCheck) start(t *Tx) {
-	if a.canStartOver {
+func (a *answerCheck) start(t *Tx, text string) {
+	if a.canStartOver && !t.conn.LeavesState(text) { // which a rollback would not take back
 		return
 	}
 	wait := t.conn.source.QueueWait
@@ -61,7 +62,7 @@ func (a *answerCheck) start(t *Tx) {
 // asOneCall runs statements whose results the application gets together. So if the transaction can restart before the
 // first, it can before each.
 func (t *Tx) asOneCall(statements func() error) error {
-	t.answers.start(t)
+	t.answers.start(t, "")
 	t.answers.canStartOver = t.restartable()
 	defer func() { t.answers.canStartOver = false }()
 	for {
@@ -101,15 +102,16 @@ const (
 
 // checkStatement follows an attempt that has ended with outcome, which it returns if the answer stands.
 func (a *answerCheck) checkStatement(ctx context.Context, s *step, outcome error) error {
-	t, all := a.tx, s.dependencies(outcome)
+	t, all := a.tx, s.dependencies(ctx, outcome)
 	if len(all) == 0 {
 		return outcome
 	}
 	t.fail(outcome, s.changed)
-	s.changed = len(s.journal.recent) > 0
+	s.changed = len(s.journal.recent) > 0 || outcome == nil && s.mayWriteUnrecorded()
 	how := never
 	switch {
-	case t.single && len(s.journal.entries) == 0:
+	case s.Statement.ChangesSession:
+	case t.single && !s.changed:
 		if err := t.endEarly(outcome == nil); err != nil {
 			return cmp.Or(outcome, err)
 		}
@@ -125,6 +127,13 @@ func (a *answerCheck) checkStatement(ctx context.Context, s *step, outcome error
 		}
 	}
 	return outcome
+}
+
+// mayWriteUnrecorded reports whether a statement that has changed none of its rows may have changed others.
+func (s *step) mayWriteUnrecorded() bool {
+	// An INSERT fires triggers for the rows that it skips, and PostgreSQL has triggers for whole statements.
+	fires := s.FiresTriggers() && (s.Statement.Kind == sqlparse.Insert || s.dialect.ID() == schema.PostgreSQL)
+	return fires || len(s.Statement.Calls) > 0 || s.Strategy == plan.Direct && plan.Writes(s.Statement)
 }
 
 // checkGroup is checkStatement for statements of a batch. Usually one request proves all their answers.
@@ -146,6 +155,13 @@ func (a *answerCheck) checkGroup(ctx context.Context, g *group, all []*dependenc
 		}
 		if w.proves(a.seenSince(ctx, merged, how)) {
 			continue
+		}
+		if w.needsLastLook() && merged.on == existence && outcome == nil {
+			if found, err := merged.recheck(ctx, w.read); err != nil {
+				return err
+			} else if found == sameAnswer {
+				continue
+			}
 		}
 		for _, d := range all {
 			if d.target.Table != merged.target.Table || d.on != merged.on {
@@ -170,6 +186,12 @@ func (a *answerCheck) seenSince(ctx context.Context, d *dependency, how rerun) t
 // proves reports whether the rows have had only committed values since a moment.
 func (w *decisionWait) proves(since time.Time) bool {
 	return w.obstacle == nil && !w.cleanSince.IsZero() && w.cleanSince.Before(since)
+}
+
+// needsLastLook reports whether the rows are free, but the coordinator cannot tell since when. The same answer before
+// and after has to do then.
+func (w *decisionWait) needsLastLook() bool {
+	return w.obstacle == nil && w.cleanSince.IsZero() && !w.waited
 }
 
 // check returns nil if the answer stands, and errOutdated if the statement must run again.
@@ -208,38 +230,59 @@ func (a *answerCheck) check(ctx context.Context, d *dependency, how rerun) error
 		case !a.mayRecheck(w):
 			return a.warn(ctx, d, errors.New("its rows keep being rolled back"))
 		}
-		// Without the coordinator's proof, the same answer before and after the rows were free has to do.
-		finalLook := w.cleanSince.IsZero() && !w.waited
 		seen = time.Now()
-		found, err := d.recheck(ctx, read)
-		switch {
+		switch found, err := d.recheck(ctx, read); {
 		case err != nil:
 			return err
-		case found == sameAnswer && finalLook:
+		case found == sameAnswer && w.needsLastLook():
 			return nil
-		case found != sameAnswer && how != never:
-			if finalLook {
-				a.accept(d, nil)
-			}
-			if how == afterEnd || how == afterRestart {
-				return a.restart(d.step, func() error { return nil })
-			}
-			return errOutdated
-		case found != sameAnswer && !w.cleanSince.IsZero(), found == otherAnswer && waited:
-			return a.conflict(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
-		case found == unknown && finalLook: // as for most statements there: nothing suggests that a holder was involved
-			return nil
-		case found != sameAnswer:
-			return a.warn(ctx, d, errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile"))
+		case found == sameAnswer: // the next request proves it
+		case how == never:
+			return a.judge(ctx, w, found, waited)
+		default:
+			return a.runAgain(w, how)
 		}
 	}
 }
 
 func (a *answerCheck) mayRecheck(w *decisionWait) bool {
-	if !w.waited { // the deadline bounds the others
-		a.rechecks++
+	if !w.needsLastLook() && time.Now().After(a.deadline) {
+		a.lateRechecks++
 	}
-	return a.rechecks <= maxRechecks
+	return w.needsLastLook() || a.lateRechecks <= maxLateRechecks
+}
+
+func (a *answerCheck) runAgain(w *decisionWait, how rerun) error {
+	if w.needsLastLook() { // which the next attempt is
+		a.accept(w.dependency, nil)
+	}
+	if how == afterEnd || how == afterRestart {
+		return a.restart(w.step, func() error { return nil })
+	}
+	return errOutdated
+}
+
+// judge decides about an answer that a query has not confirmed, of a statement that cannot run again. It fails only if
+// the answer is known to be wrong.
+func (a *answerCheck) judge(ctx context.Context, w *decisionWait, found finding, waited bool) error {
+	metHolder := waited || !w.cleanSince.IsZero()
+	switch {
+	case found == unknown && !metHolder, a.hasCleanSnapshot(ctx, w):
+		return nil
+	case found == otherAnswer && metHolder:
+		return a.conflict(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
+	}
+	return a.warn(ctx, w.dependency, errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile"))
+}
+
+// hasCleanSnapshot reports whether the statement has read a snapshot in which no other transaction has an undo record of
+// its rows. What has happened to them since then does not matter.
+func (a *answerCheck) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
+	if !a.tx.usesSnapshot(ctx) || !w.read.seesUndoLog() {
+		return false
+	}
+	f := w.footprintOf(a.tx.conn.source.UndoLog.Others(ctx, w.step.session, a.tx.scope.XID))
+	return f.known && !overlap(&w.locks, &f.moved) && (w.on == existence || !overlap(&w.locks, &f.updated))
 }
 
 // pins reports whether the transaction's locks in the database have kept the rows as the statement saw them.
@@ -278,7 +321,7 @@ func (a *answerCheck) timeLeft(d *dependency) time.Duration {
 // that writers hand to each other, each attempt would meet a holder.
 func (a *answerCheck) restartAndAwait(ctx context.Context, w *decisionWait, seen time.Time) error {
 	limit := a.timeLeft(w.dependency)
-	if limit <= 0 {
+	if limit <= 0 || w.waitedInVain(ctx) {
 		return a.warn(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	err := a.restart(w.step, func() error { return w.await(ctx, limit, limit, true) })
@@ -297,7 +340,7 @@ func (a *answerCheck) accept(d *dependency, warning error) {
 
 // giveUp follows a wait without a result. The statement fails only if its answer is known to be wrong.
 func (a *answerCheck) giveUp(ctx context.Context, w *decisionWait, how rerun) error {
-	if how != afterEnd && w.holderRollsBack() && w.on == existence {
+	if how != afterEnd && w.holderRollsBack() && w.inspected[w.holder().Holder] {
 		return a.conflict(w, w.holder())
 	}
 	return a.warn(ctx, w.dependency, w.obstacle)

@@ -36,7 +36,7 @@ type decisionWait struct {
 	group  string
 	shares bool
 	cursor int64
-	// inspected are the holders whose undo records have been read.
+	// inspected has the holders whose undo records have been read, and whether these show that one has moved a row.
 	inspected map[string]bool
 
 	// obstacle is nil if the rows were free at the last answer. Otherwise it is a lock conflict, or the lack of an answer.
@@ -122,15 +122,22 @@ func (w *decisionWait) holderRollsBack() bool {
 	return conflict != nil && conflict.FailFast && !conflict.Deadlock
 }
 
+// waitedInVain reports whether the transaction has given this holder up before.
+func (w *decisionWait) waitedInVain(ctx context.Context) bool {
+	return w.step.journal.source.slowHolders.has(w.owner(ctx), w.holder().Holder)
+}
+
 // passUpdaters drops the rows whose existence their holders have not touched, and asks for the others.
 func (w *decisionWait) passUpdaters(ctx context.Context) {
-	for w.on == existence && w.holder() != nil && w.holder().Holder != "" && !w.inspected[w.holder().Holder] {
-		if w.inspected == nil {
-			w.inspected = map[string]bool{}
+	w.inspected = map[string]bool{}
+	for w.on == existence && w.holder() != nil {
+		holder := w.holder().Holder
+		if _, done := w.inspected[holder]; done || holder == "" {
+			return
 		}
-		w.inspected[w.holder().Holder] = true
-		updated := w.onlyUpdatedBy(ctx, w.read, w.holder().Holder)
-		w.locks = w.locks.Without(&updated)
+		f := w.footprintOf(w.step.undoRecords(ctx, holder, w.read.seesUndoLog()))
+		w.inspected[holder] = overlap(&w.locks, &f.moved)
+		w.locks = w.locks.Without(&f.updated)
 		w.ask(ctx) // also if nothing was dropped: the records may be gone because the holder has just finished
 	}
 }
@@ -149,7 +156,7 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 		if w.holderRollsBack() {
 			end = slices.MinFunc([]time.Time{end, time.Now().Add(forRollback)}, time.Time.Compare)
 		}
-		if !time.Now().Before(end) || c.source.slowHolders.has(owner, w.holder().Holder) {
+		if !time.Now().Before(end) || w.waitedInVain(ctx) {
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
 			break
 		}
@@ -158,7 +165,7 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 		}
 		w.ask(waitCtx)
 	}
-	if holder := w.holder(); holder != nil && !holder.FailFast && limit > c.source.HoldWait {
+	if holder := w.holder(); holder != nil && (holder.Deadlock || !holder.FailFast && limit > c.source.HoldWait) {
 		c.source.slowHolders.add(owner, holder.Holder)
 	}
 	_ = p.end(nil)

@@ -1,6 +1,7 @@
 package exec
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,6 +20,8 @@ type dependency struct {
 	target plan.Target
 	names  []plan.Conflict
 	on     aspect
+	// selection is the query that has missed them under LockReads, or nil.
+	selection *selection
 	// found counts the rows of the target that the statement has changed or returned.
 	found int
 	// met has the keys of those that exist, as far as they have been read.
@@ -37,7 +40,7 @@ const (
 )
 
 // dependencies returns those of a statement that has ended with err. It is quick for one that has changed its rows.
-func (s *step) dependencies(err error) (all []*dependency) {
+func (s *step) dependencies(ctx context.Context, err error) (all []*dependency) {
 	switch {
 	case s.Statement.Lock.Wait == sqlparse.SkipLocked, s.Strategy == plan.CheckThenRun:
 	case err != nil && !dependsOnRows(s.dialect, err):
@@ -47,9 +50,7 @@ func (s *step) dependencies(err error) (all []*dependency) {
 		}
 	case s.Strategy == plan.Direct || s.Strategy == "":
 		for _, sel := range s.selections {
-			if len(sel.KnownRows().Rows) == 0 { // those by primary key were locked beforehand
-				all = append(all, sel.unchangedIn(sel.Targets[0], len(sel.found[0].Rows))...)
-			}
+			all = append(all, sel.missed(ctx)...)
 		}
 	default:
 		for i, t := range s.Targets {
@@ -57,6 +58,17 @@ func (s *step) dependencies(err error) (all []*dependency) {
 		}
 	}
 	return all
+}
+
+// missed returns the dependency of a query under LockReads.
+func (sel *selection) missed(ctx context.Context) []*dependency {
+	missed := sel.unchangedIn(sel.Targets[0], len(sel.found[0].Rows))
+	// Rows by primary key were locked before the query, though perhaps not before its snapshot.
+	if len(missed) == 0 || len(sel.KnownRows().Rows) > 0 && !(sel.tx.used && sel.tx.usesSnapshot(ctx)) {
+		return nil
+	}
+	missed[0].selection = sel
+	return missed
 }
 
 func (s *step) dependOn(on aspect, t plan.Target, names []plan.Conflict) *dependency {
@@ -102,7 +114,8 @@ func (s *step) unchangedIn(t plan.Target, found int) []*dependency {
 	d := s.dependOn(content, t, s.Names(t))
 	d.found = found
 	// Cascades and other parts of the statement may have added to the count.
-	exactCount := len(t.Cascades()) == 0 && len(s.Targets) == 1 || !plan.Writes(st)
+	exactCount := !plan.Writes(st) || len(t.Cascades()) == 0 &&
+		!slices.ContainsFunc(s.Targets, func(other plan.Target) bool { return other.Table == t.Table && other.Statement != st })
 	if len(d.names) == 0 || exactCount && found >= max(len(listed.Rows), d.namedRows()) {
 		return nil
 	}

@@ -5,9 +5,9 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -41,6 +41,11 @@ func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) 
 		return findingOf(d.stillExist(ctx, read))
 	}
 	s, st := d.step, d.step.Statement
+	if d.selection != nil && d.selection.repeatable() {
+		again := *d.selection
+		err := again.find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
+		return findingOf(len(again.found[0].Rows) <= d.found, err)
+	}
 	if d.failure != nil || st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores || s.request.locksRead {
 		return unknown, nil
 	}
@@ -91,31 +96,4 @@ func (j *journal) withoutOwn(locks image.Locks) image.Locks {
 		locks = locks.Without(debited)
 	}
 	return locks.Without(&j.locks)
-}
-
-// onlyUpdatedBy returns the locks of the rows whose existence and unique values a holder has left as they were. Its undo
-// records show that, also those of Java. Without them nothing is known.
-func (d *dependency) onlyUpdatedBy(ctx context.Context, read reader, holder string) image.Locks {
-	source, table := d.step.journal.source, d.target.Table
-	records, complete, err := d.step.undoRecords(ctx, holder, read.seesUndoLog())
-	updated, moved := source.EmptyLocks, source.EmptyLocks
-	if err != nil || !complete {
-		return updated
-	}
-	isUnique := func(f image.Field) bool { return !table.IsKey(f.Name) && table.IsUnique(f.Name) }
-	for _, r := range records {
-		for _, e := range r.Entries {
-			if !strings.EqualFold(cmp.Or(e.Before.Table, e.After.Table), table.FullName()) {
-				continue
-			}
-			locks := &moved
-			if e.Kind == sqlparse.Update && !slices.ContainsFunc(e.Before.Rows, func(row image.Row) bool { return slices.ContainsFunc(row, isUnique) }) {
-				locks = &updated
-			}
-			if cmp.Or(locks.Add(table, e.Before), locks.Add(table, e.After)) != nil {
-				return source.EmptyLocks
-			}
-		}
-	}
-	return updated.Without(&moved)
 }

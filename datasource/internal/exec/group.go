@@ -43,7 +43,7 @@ func (t *Tx) executeGroup(ctx context.Context, batch []Request) (results []Resul
 		return nil, 1, nil
 	}
 	l.startStatement(new(sqlparse.Statement))
-	t.answers.start(t)
+	t.answers.start(t, batch[0].SQL)
 	for replans, granted := 0, len(l.grants); ; {
 		g := &group{tx: t, batcher: batcher, granted: granted, entries: len(t.journal.entries), size: t.journal.size}
 		if err = g.plan(ctx, batch); err == nil {
@@ -119,7 +119,7 @@ func (g *group) checkFailure(ctx context.Context, results []Result, err error) (
 	}
 	failed := g.steps[len(results)]
 	failed.journal.recent = nil
-	return results, g.tx.answers.checkGroup(ctx, g, failed.dependencies(err), err)
+	return results, g.tx.answers.checkGroup(ctx, g, failed.dependencies(ctx, err), err)
 }
 
 // verify has each table checked once.

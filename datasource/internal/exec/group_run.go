@@ -97,7 +97,7 @@ func (g *group) run(ctx context.Context) ([]Result, error) {
 		if err := g.record(ctx, s, old[i], results[i].Extra); err != nil {
 			return results[:i], err
 		}
-		g.unchanged = append(g.unchanged, s.dependencies(nil)...)
+		g.unchanged = append(g.unchanged, s.dependencies(ctx, nil)...)
 	}
 	return results, nil
 }

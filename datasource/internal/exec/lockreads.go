@@ -178,9 +178,7 @@ func (s *step) queueForRead(ctx context.Context, selections []*selection, known 
 	for _, sel := range selections {
 		rows := sel.KnownRows()
 		err := known.Add(sel.Targets[0].Table, rows)
-		// A function may not be safe to repeat, and the rows of a view are found under lock.
-		repeatable := (!sel.Inline || len(s.Statement.Calls) == 0) && sel.Targets[0].View == nil
-		if err == nil && len(rows.Rows) == 0 && repeatable && locksAll && l.queuesInPlace() {
+		if err == nil && len(rows.Rows) == 0 && sel.repeatable() && locksAll && l.queuesInPlace() {
 			err = cmp.Or(sel.peek(ctx), sel.addTo(&guessed))
 		}
 		if err != nil {
@@ -191,6 +189,12 @@ func (s *step) queueForRead(ctx context.Context, selections []*selection, known 
 		return err
 	}
 	return l.queue(ctx, l.source.held.missing(s.tx.scope.XID, guessed.String()))
+}
+
+// repeatable reports whether find may run once more. A function may not be safe to repeat, and the rows of a view are
+// found under lock.
+func (sel *selection) repeatable() bool {
+	return (!sel.Inline || len(sel.request.Parsed.Calls) == 0) && sel.Targets[0].View == nil
 }
 
 // peek finds the rows without locking them.

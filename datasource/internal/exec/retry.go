@@ -36,7 +36,7 @@ func (t *Tx) execute(ctx context.Context, r Request, args []any, reads Fetch) (R
 	}
 	t.locker.startStatement(r.Parsed)
 	granted := len(t.locker.grants)
-	t.answers.start(t)
+	t.answers.start(t, r.SQL)
 	for replans, reloaded, rematches := 0, 0, 0; ; {
 		s := newStep(t, r, args, reads)
 		result, err := s.execute(ctx)

@@ -1,7 +1,10 @@
 package plan
 
 import (
+	"reflect"
+	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -24,7 +27,7 @@ func (p Plan) Listed(t Target) sqlparse.Listed {
 
 // NamesSeveral reports whether the statement may name more than one row of the target.
 func (p Plan) NamesSeveral(t Target) bool {
-	return len(p.Listed(t).Rows) > 1 ||
+	return len(p.Listed(t).Rows) > 1 || len(t.Statement.KeyLists) > 0 ||
 		slices.ContainsFunc(t.Statement.Equalities, func(e sqlparse.Equality) bool { return len(e.Values) > 1 })
 }
 
@@ -54,8 +57,65 @@ func (p Plan) namesInWhere(t Target) []Conflict {
 		if names := p.namesIn(t.Table, key, t.Statement.Equalities); len(names) > 0 {
 			return names
 		}
+		for _, list := range t.Statement.KeyLists {
+			if names := p.namesInList(t, key, list); len(names) > 0 {
+				return names
+			}
+		}
 	}
 	return nil
+}
+
+// namesInList takes each row of a key list for further equalities.
+func (p Plan) namesInList(t Target, key schema.UniqueKey, list sqlparse.KeyList) (names []Conflict) {
+	rows := list.Rows
+	if rows == nil {
+		for _, element := range elementsOf(p.Given(list.Array)) {
+			rows = append(rows, []sqlparse.Value{{Kind: sqlparse.ValueLiteral, Literal: element}})
+		}
+	}
+	for _, row := range rows {
+		equal := make([]sqlparse.Equality, len(row))
+		for i := range row {
+			equal[i] = sqlparse.Equality{Column: list.Columns[i], Values: row[i : i+1]}
+		}
+		for _, name := range p.namesIn(t.Table, key, append(equal, t.Statement.Equalities...)) {
+			name.Row = len(names)
+			names = append(names, name)
+		}
+		if len(names) > maxNamedRows {
+			return nil
+		}
+	}
+	return names
+}
+
+// arrayElement matches one in the text of a PostgreSQL array, and escapedByte a backslash and its successor in that.
+var (
+	arrayElement = regexp.MustCompile(`"(?s:[^"\\]|\\.)*"|[^{},"\s](?:[^{},"]*[^{},"\s])?`)
+	escapedByte  = regexp.MustCompile(`\\(?s:(.))`)
+)
+
+// elementsOf returns those of a slice, or of the text of an array.
+func elementsOf(array any) (elements []any) {
+	array = dialect.Plain(array)
+	if raw, ok := array.([]byte); ok {
+		array = string(raw)
+	}
+	if text, ok := array.(string); ok {
+		for _, element := range arrayElement.FindAllString(text, -1) {
+			if element[0] == '"' {
+				elements = append(elements, escapedByte.ReplaceAllString(element[1:len(element)-1], "$1"))
+			} else if !strings.EqualFold(element, "NULL") {
+				elements = append(elements, element)
+			}
+		}
+	} else if v := reflect.ValueOf(array); v.Kind() == reflect.Slice || v.Kind() == reflect.Array {
+		for i := range v.Len() {
+			elements = append(elements, v.Index(i).Interface())
+		}
+	}
+	return elements
 }
 
 // AssignedNames returns the unique values that an UPDATE gives to a row.

@@ -163,6 +163,13 @@ func (in Input) throughView(st *sqlparse.Statement, r Relation) (Target, error) 
 	for i, e := range on.Equalities {
 		on.Equalities[i].Column = beneath[strings.ToLower(e.Column)]
 	}
+	on.KeyLists = slices.Clone(st.KeyLists)
+	for i, l := range on.KeyLists {
+		on.KeyLists[i].Columns = nil
+		for _, name := range l.Columns {
+			on.KeyLists[i].Columns = append(on.KeyLists[i].Columns, beneath[strings.ToLower(name)])
+		}
+	}
 	if on.Columns, on.Set = rename(st.Columns, beneath), rename(st.Set, beneath); st.Kind == sqlparse.Insert && st.Columns == nil {
 		on.Columns = all
 	}

@@ -1,0 +1,85 @@
+package sqlparse
+
+// KeyList is a condition "(a, b) IN ((1, 2), …)", "(a, b) = (1, 2)" or "a = ANY (array)".
+type KeyList struct {
+	// Columns are as in an Equality.
+	Columns []string
+	// Rows have a value for each column.
+	Rows [][]Value
+	// Array, if there are no Rows, is an argument or a string with the values of the only column.
+	Array Value
+}
+
+func (w *walker) keyList(p span) (l KeyList, ok bool) {
+	at := p.from
+	for at < p.to && (w.tokens[at].depth != w.tokens[p.from].depth || !w.word(at, "IN") && !w.punct(at, '=')) {
+		at++
+	}
+	if at == p.from || at+1 >= p.to {
+		return l, false
+	}
+	for _, item := range w.items(w.unwrapped(span{p.from, at})) {
+		column, ok := w.columnName(item)
+		if !ok {
+			return l, false
+		}
+		l.Columns = append(l.Columns, column)
+	}
+	right := span{at + 1, p.to}
+	switch {
+	case w.word(at+1, "ANY"):
+		return w.withArray(l, w.unwrapped(span{at + 2, p.to}))
+	case w.word(at, "IN"):
+		return w.withRows(l, w.items(w.enclosed(right, '(', ')')))
+	}
+	return w.withRows(l, []span{right})
+}
+
+func (w *walker) withArray(l KeyList, array span) (_ KeyList, ok bool) {
+	if w.word(array.from, "ARRAY") {
+		return w.withRows(l, w.items(w.enclosed(span{array.from + 1, array.to}, '[', ']')))
+	}
+	l.Array, ok = w.constant(w.uncast(array))
+	return l, ok && len(l.Columns) == 1
+}
+
+func (w *walker) withRows(l KeyList, rows []span) (KeyList, bool) {
+	for _, row := range rows {
+		var values []Value
+		for _, item := range w.items(w.unwrapped(row)) {
+			v, ok := w.constant(w.uncast(item))
+			if !ok {
+				return l, false
+			}
+			values = append(values, v)
+		}
+		if len(values) != len(l.Columns) {
+			return l, false
+		}
+		l.Rows = append(l.Rows, values)
+	}
+	return l, len(rows) > 0
+}
+
+// enclosed returns what is between a span's first and last token, if they are as given, and else an empty span.
+func (w *walker) enclosed(p span, first, last byte) span {
+	if p.to-p.from < 2 || !w.punct(p.from, first) || !w.punct(p.to-1, last) {
+		return span{}
+	}
+	return span{p.from + 1, p.to - 1}
+}
+
+// items splits a span at its own commas.
+func (w *walker) items(p span) (all []span) {
+	if p.empty() {
+		return nil
+	}
+	from := p.from
+	for i := p.from; i < p.to; i++ {
+		if w.punct(i, ',') && w.tokens[i].depth == w.tokens[p.from].depth {
+			all = append(all, span{from, i})
+			from = i + 1
+		}
+	}
+	return append(all, span{from, p.to})
+}

@@ -1,0 +1,99 @@
+package isolation
+
+import (
+	"database/sql"
+	"strings"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+// Checking an answer may run a statement again. These tests are about correct programs that this must not harm.
+
+func rivalsOnPostgreSQL(t *testing.T, node string, cfg datasource.Config) *rivals {
+	return openRivals(t, place{"PostgreSQL", "pgx", testenv.PostgreSQL(t)}, node, cfg)
+}
+
+func (r *rivals) define(statements ...string) {
+	for _, statement := range statements {
+		_, err := r.db.Exec(statement)
+		require.NoError(r, err, statement)
+	}
+}
+
+func (r *rivals) number(query string) (n int) {
+	require.NoError(r, r.db.QueryRow(query).Scan(&n))
+	return n
+}
+
+func TestAStatementThatRunsAgainHasItsEffectsOnce(t *testing.T) {
+	node := twoOn(t, testenv.Redis(t).StoreFlags())[0] // which proves no answer
+	r := rivalsOnPostgreSQL(t, node, datasource.Config{TrustedTriggers: "item.*"})
+	r.define("CREATE TABLE audit (id serial PRIMARY KEY)",
+		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO audit DEFAULT VALUES; RETURN NEW; END$$",
+		"CREATE TRIGGER note BEFORE INSERT ON item FOR EACH ROW EXECUTE FUNCTION note()")
+	require.Zero(t, r.begin().count("INSERT INTO item VALUES (1, 'tea', 7, 0) ON CONFLICT (id) DO UPDATE SET sold = 5 WHERE item.sold > 3"))
+	require.Equal(t, 1, r.number("SELECT count(*) FROM audit"))
+}
+
+func TestAScriptThatWaitsTakesItsAdvisoryLockOnce(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
+	holder := r.begin()
+	require.EqualValues(t, 1, holder.count(takeTea))
+	done := r.begin().waitsIn("SELECT pg_advisory_lock(7); " + takeTea + "; SELECT pg_advisory_unlock(7)")
+	require.NoError(t, holder.Rollback(t.Context()))
+	<-done
+	require.Zero(t, r.number("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objid = 7 AND database = "+
+		"(SELECT oid FROM pg_database WHERE datname = current_database())"))
+	require.Equal(t, 1, r.number("SELECT sold FROM item WHERE id = 1"))
+}
+
+func TestALongScriptOfMissesRaisesNoWarningOnASharedStore(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, twoOn(t, testenv.Redis(t).StoreFlags())[0], datasource.Config{})
+	caller := r.begin()
+	warnings := caller.collectWarnings()
+	require.Zero(t, caller.count(strings.Repeat("UPDATE tally SET n = 1 WHERE id = 1 AND n = 9;", 20)))
+	require.Empty(t, warnings.Take())
+}
+
+func TestWorkAfterASnapshotFailsNoMiss(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
+	seller, reader := r.begin(), r.begin()
+	warnings := reader.collectWarnings()
+	tx, err := r.db.BeginTx(reader.ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = tx.ExecContext(reader.ctx, count)
+	require.NoError(t, err)
+
+	seller.count(sell)
+	seller.count(sell)
+	require.NoError(t, seller.Commit(t.Context()))
+	require.ErrorIs(t, tx.QueryRowContext(reader.ctx, "SELECT id FROM item WHERE id = 1 AND sold > 0 FOR UPDATE").Scan(new(int)), sql.ErrNoRows)
+	require.Empty(t, warnings.Take())
+}
+
+func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
+	seller, waiter := r.begin(), r.begin()
+	seller.count(sell)
+	seller.count(sell)
+	tx, err := r.db.BeginTx(waiter.ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = tx.ExecContext(waiter.ctx, takeRice)
+	require.NoError(t, err)
+
+	ended := make(chan error)
+	go func() {
+		_, err := tx.ExecContext(waiter.ctx, "WITH taken AS ("+takeTea+" RETURNING id) "+count)
+		ended <- err
+	}()
+	<-r.polls
+	require.NoError(t, seller.Commit(t.Context()))
+	require.NoError(t, <-ended)
+}
