@@ -21,7 +21,7 @@ type anomaly struct {
 }
 
 // anomalies is the whole list. A schedule fails if it differs from plain transactions for another reason.
-var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, pendingDebit, endedWait, unprovenWait}
+var anomalies = []*anomaly{plainRead, unnamedRow, otherRow, shortLock, lockedByRead, pendingDebit, endedWait, lastAttempt, unprovenWait}
 
 var plainRead = &anomaly{
 	text: "Without `LockReads`, a plain `SELECT` or a subquery sees undecided values.",
@@ -63,6 +63,16 @@ var shortLock = &anomaly{
 	},
 }
 
+var lockedByRead = &anomaly{
+	text: "Under `LockReads` a plain `SELECT` locks its rows in the database too, so `SKIP LOCKED` skips them.",
+	explains: func(sc *scenario, _ run) bool {
+		return sc.settings.lockReads && strings.Contains(sc.programNames(), "skip locked")
+	},
+	witness: func(s *server) *scenario {
+		return pair(s.kind("select"), s.kind("skip locked"), byKey, 0).at(s, first, defaultLevel)
+	},
+}
+
 var pendingDebit = &anomaly{
 	text: "The `RETURNING` of a [counter's](counters.md) debit includes the pending debits of others.",
 	witness: func(s *server) *scenario {
@@ -80,7 +90,7 @@ var endedWait = &anomaly{
 		"That includes a later statement of a local transaction whose own lock in the database keeps the holder from rolling back: " +
 		"after a miss on a counter, or after it has waited there for the holder's local transaction.",
 	explains: func(sc *scenario, r run) bool {
-		return r.gaveUp && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
+		return r.warning != "" && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
 	},
 	witness: func(s *server) *scenario {
 		// Each takes one row, and then finds the other's taken.
@@ -89,6 +99,19 @@ var endedWait = &anomaly{
 		}
 		sc := scenario{setup: twoRows, mirrored: true, programs: []program{take("take both", ":id", ":otherid"), take("take both in reverse", ":otherid", ":id")}}
 		return sc.at(s, autocommit, defaultLevel)
+	},
+}
+
+var lastAttempt = &anomaly{
+	text: "On PostgreSQL, a later statement of a local transaction cannot run again after an error, from a snapshot, or once it has written. " +
+		"If a query cannot tell that its answer is wrong, that stands, with a warning. " +
+		"So it is for a violated `CHECK`, a function in the condition, and a `WITH` that writes.",
+	explains: func(_ *scenario, r run) bool { return strings.Contains(r.warning, "cannot run again") },
+	witness: func(s *server) *scenario {
+		if s != postgreSQL {
+			return nil
+		}
+		return pair(s.kind("update"), s.kind("with delete"), byKey, 0).at(s, later, otherDefault)
 	},
 }
 
@@ -120,18 +143,22 @@ func witnesses(s *server) (all []*scenario) {
 
 // listed returns the anomaly that explains a run which the oracle does not allow, or nil.
 func listed(s *server, sc *scenario, r run) *anomaly {
-	admitted := []*anomaly{sc.witnessOf}
+	admitted := []*anomaly{lockedByRead}
+	isLater := sc.shape == later || sc.shape == first && sc.settings.scripts // the second statement of its text
 	switch {
-	case sc.witnessOf != nil || sc.strict:
+	case sc.strict:
+		return nil
+	case sc.witnessOf != nil:
+		admitted = []*anomaly{sc.witnessOf}
 	case sc.unnamed:
 		admitted = append(admitted, unnamedRow)
-	case sc.shape == later && s == postgreSQL:
-		admitted = append(admitted, endedWait, unprovenWait)
-	case sc.shape == later:
+	case isLater && s == postgreSQL:
+		admitted = append(admitted, endedWait, lastAttempt, unprovenWait)
+	case isLater:
 		admitted = append(admitted, endedWait)
 	}
 	for _, a := range admitted {
-		if a != nil && (a.explains == nil || a.explains(sc, r)) {
+		if a.explains == nil || a.explains(sc, r) {
 			return a
 		}
 	}

@@ -108,14 +108,14 @@ func (c *coordinator) CheckDecided(ctx context.Context, xid, resource, lockKey s
 	for repeated := false; ; repeated = true {
 		decided, err := c.checkDecided(ctx, xid, resource, lockKey, q)
 		conflict, held := errors.AsType[*rm.LockConflict](err)
-		unchanged := held && !conflict.Deadlock && conflict.FailFast == a.hopeless
+		unchanged := held && !conflict.Deadlock && conflict.FailFast == a.toldOfRollback
 		if polls && unchanged {
 			if a.stop(pause{state: waiting, what: "for the decision", repeated: repeated, optional: true}) == retryChoice {
 				continue
 			}
 			conflict.Deadlock, conflict.FailFast = true, true
 		}
-		a.hopeless = held && conflict.FailFast
+		a.toldOfRollback = held && conflict.FailFast
 		return decided, err
 	}
 }

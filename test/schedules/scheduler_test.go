@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"runtime"
 	"slices"
 	"strings"
@@ -13,6 +14,8 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
 )
 
 // action is something that the scheduler can let a transaction do.
@@ -73,9 +76,9 @@ type actor struct {
 	result    result
 	// holdsRows means that it has registered a branch with rows that others may want.
 	holdsRows atomic.Bool
-	// hopeless means that the current statement has last been told of a deadlock, or of a holder that is rolling back.
-	// gaveUp means that a statement has answered all the same.
-	hopeless, gaveUp bool
+	// toldOfRollback means that the current statement has last been told of a deadlock, or of a holder that is rolling back.
+	toldOfRollback bool
+	warnings       hazard.Client
 
 	// The rest belongs to the scheduler.
 	pause    pause
@@ -148,12 +151,13 @@ type scheduler struct {
 // run is a schedule that has ended.
 type run struct {
 	results []result
-	// gaveUp means that a committed transaction has gone on without the decision that it was waiting for, and blocked
-	// that this one has also waited in the database.
-	gaveUp, blocked bool
-	rows            string
-	transcript      string
-	err             error
+	// warning is why a committed transaction has answered without a proof, and blocked means that this one has also
+	// waited in the database.
+	warning    string
+	blocked    bool
+	rows       string
+	transcript string
+	err        error
 }
 
 // outcome is what the oracle must be able to give too.
@@ -173,6 +177,7 @@ func (d *database) play(sc *scenario, on *service, strategy strategy) run {
 	s := &scheduler{ctx: ctx, db: d, scenario: sc, strategy: strategy, events: make(chan pause, 64)}
 	for i := range sc.programs {
 		s.actors = append(s.actors, &actor{scheduler: s, who: i + 1, name: fmt.Sprint("T", i+1)})
+		s.actors[i].warnings.Logger = slog.New(slog.DiscardHandler)
 	}
 	var sessions sync.WaitGroup
 	for i, a := range s.actors {
@@ -185,8 +190,8 @@ func (d *database) play(sc *scenario, on *service, strategy strategy) run {
 	sessions.Wait()
 	for _, a := range s.actors {
 		r.results = append(r.results, a.result)
-		if a.result.committed && a.gaveUp {
-			r.gaveUp = true
+		if reports := a.warnings.Unsent.Take(); a.result.committed && len(reports) > 0 {
+			r.warning += reports[0].Cause
 			r.blocked = r.blocked || a.blocked
 		}
 		r.err = errors.Join(r.err, a.result.err)

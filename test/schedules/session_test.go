@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -91,7 +92,7 @@ func (s *session) openGlobal(on *service) {
 	s.global, err = on.client.TM().Begin(s.ctx, tm.Options{Name: s.name, Timeout: 2 * patience})
 	s.check(err)
 	on.coordinator.actors.Store(s.global.XID(), s.actor)
-	s.ctx = xid.NewContext(s.ctx, s.global.XID())
+	s.ctx = hazard.NewContext(xid.NewContext(s.ctx, s.global.XID()), &s.warnings)
 	s.conn = &sqlConn{db: on.db}
 	if on.pool != nil {
 		s.conn = &batchConn{pool: on.pool, filler: s.db.withLiterals(filler, s.who)}
@@ -140,8 +141,7 @@ func (s *session) execute(text string) answer {
 	s.note(normalize(s.db.withLiterals(text, s.who)))
 	query, args := s.db.bind(text, s.who)
 	a, err := s.conn.run(s.ctx, query, args)
-	s.gaveUp = s.gaveUp || s.hopeless
-	s.hopeless = false
+	s.toldOfRollback = false
 	if violation := violationOf(err); violation != "" {
 		a = answer{text: violation}
 		if s.inLocal && s.global != nil && s.db.server == postgreSQL {
