@@ -308,8 +308,9 @@ func (s *scheduler) settle() error {
 	return nil
 }
 
-// firstLook and lastLook bound the growing intervals at which the database is asked for its waits.
-const firstLook, lastLook = 2 * time.Millisecond, 50 * time.Millisecond
+// firstLook and lastLook bound the growing intervals at which the database is asked for its waits. Asking costs more
+// than most steps, so the first look comes when these have ended even on a busy machine.
+const firstLook, lastLook = 15 * time.Millisecond, 50 * time.Millisecond
 
 // awaitPauses returns when each transaction has paused, or is blocked in the database.
 func (s *scheduler) awaitPauses() error {

@@ -21,7 +21,7 @@ var (
 	sample  = flag.Int("sample", 12, "how many of the generated scenarios run on each server; 0 runs all")
 	seed    = flag.Uint64("seed", 1, "chooses the sample")
 	only    = flag.String("scenario", "", "run only the scenarios whose names match this regular expression")
-	workers = flag.Int("workers", 2, "how many schedules run at once on each server")
+	workers = flag.Int("workers", 3, "how many schedules run at once on each server")
 )
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
