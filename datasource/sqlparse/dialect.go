@@ -28,6 +28,8 @@ type dialect struct {
 	foldsCase bool
 	// numberedPlaceholders: placeholders are $1, $2 ….
 	numberedPlaceholders bool
+	// typedArguments: a cast of a constant usually just states its type.
+	typedArguments bool
 	// snapshots: subqueries of a locking SELECT read the transaction's snapshot, unless they
 	// lock rows too.
 	snapshots bool

@@ -3,8 +3,6 @@ package sqlparse
 import (
 	"strconv"
 	"strings"
-
-	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
 // Equality is a condition that every row of a statement meets: Column equals one of Values, as the database compares
@@ -139,7 +137,7 @@ func (w *walker) columnName(p span) (string, bool) {
 // uncast returns the token x of PostgreSQL's x::type and CAST(x AS type), and any other span as it is.
 func (w *walker) uncast(p span) span {
 	switch {
-	case w.Dialect != schema.PostgreSQL:
+	case !w.typedArguments:
 	case w.punct(p.from+1, ':') && w.punct(p.from+2, ':') && w.isType(span{p.from + 3, p.to}):
 		return span{p.from, p.from + 1}
 	case w.word(p.from, "CAST") && w.punct(p.from+1, '(') && w.word(p.from+3, "AS") && w.isType(span{p.from + 4, p.to - 1}):

@@ -11,7 +11,7 @@ import (
 // datasource/at sees to that. The rows that an INSERT, UPDATE or DELETE changed are told
 // by the server itself: nothing about them is guessed here.
 var postgres = dialect{
-	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true,
+	Dialect: schema.PostgreSQL, supportsReturning: true, foldsCase: true, numberedPlaceholders: true, procedural: true, typedArguments: true,
 	begins: map[byte]func(*scanner) error{
 		'\'': quoting(tokenString, '\''), '"': quoting(tokenQuoted, '"'), '$': postgresDollar,
 		'B': postgresString, 'b': postgresString, 'E': postgresString, 'e': postgresString, 'N': postgresString,

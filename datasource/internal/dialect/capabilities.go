@@ -39,6 +39,8 @@ type Capabilities struct {
 	BareReturning bool
 	// TriggersAssignLate means that triggers change a row only after RETURNING has seen it.
 	TriggersAssignLate bool
+	// StatementTriggers means that a trigger may fire once for a statement, even if that changes no row.
+	StatementTriggers bool
 	// MultiTableWrites means that one UPDATE or DELETE can change several tables.
 	MultiTableWrites bool
 	// CountsChanged means that, depending on the connection, an UPDATE may count only rows whose values differ.

@@ -10,7 +10,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
-	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol"
@@ -131,8 +130,8 @@ func (a *answerCheck) checkStatement(ctx context.Context, s *step, outcome error
 
 // mayWriteUnrecorded reports whether a statement that has changed none of its rows may have changed others.
 func (s *step) mayWriteUnrecorded() bool {
-	// An INSERT fires triggers for the rows that it skips, and PostgreSQL has triggers for whole statements.
-	fires := s.FiresTriggers() && (s.Statement.Kind == sqlparse.Insert || s.dialect.ID() == schema.PostgreSQL)
+	// An INSERT fires triggers for the rows that it skips.
+	fires := s.FiresTriggers() && (s.Statement.Kind == sqlparse.Insert || s.caps.StatementTriggers)
 	return fires || len(s.Statement.Calls) > 0 || s.Strategy == plan.Direct && plan.Writes(s.Statement)
 }
 

@@ -28,7 +28,7 @@ func New() *Dialect {
 		Codec: dialect.Codec{Dialect: schema.PostgreSQL}, tables: meta.New(schema.PostgreSQL),
 		caps: dialect.Capabilities{
 			RowLocks: true, ErrorAborts: true, ExactSavepoints: true, XA: true, ReturnsImages: true, ShortRows: true,
-			TransactionalDDL: true, TransactionalSettings: true, Pipelining: true, AtomicScripts: true, InsertReturns: true,
+			TransactionalDDL: true, TransactionalSettings: true, Pipelining: true, AtomicScripts: true, InsertReturns: true, StatementTriggers: true,
 			MaxKeys: math.MaxInt32, // they travel as arrays
 		},
 	}
