@@ -4,10 +4,10 @@ differences:
     tests: ['TestCommands/stuck/tx_*--service?shop']
     output: '\.(items|groups) was a list of 1: .*is a list of 2: .*order-http-failing|\.counts\.(planned|skipped) was (0, is 1|1, is 2)\n'
     corrects: --service missed a branch that the initiator had enlisted over HTTP
-  - package: saga/machine
-    tests: [TestStatusInEveryOrder]
-    output: NoMoney
-    corrects: a rule that went before a catch-all cancelled a compensation that the written order makes
+  - package: datasource/at
+    tests: [TestRoundTripsWithEachKindOfArgument/PostgreSQL]
+    output: 'expected: 2\s+actual  : 3(?s:.*)WHERE id IN'
+    corrects: an UPDATE missed a named row whose undecided change was then undone; to check that takes another read
 
 shared:
   internal/claim: internal/claim
