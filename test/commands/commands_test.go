@@ -3,6 +3,7 @@
 package commands
 
 import (
+	"cmp"
 	"flag"
 	"net/http/httptest"
 	"os"
@@ -22,7 +23,7 @@ import (
 const root = "../.."
 
 var (
-	release   = flag.String("release", "", "`commit` of the release with which TestCommands compares the working tree")
+	release   = flag.String("release", "", "`commit` of the release with which TestCommands compares the working tree; by default that is compared with itself")
 	candidate = flag.String("candidate", "", "`commit` that takes the place of the working tree")
 	verbose   = flag.Bool("transcript", false, "log the output of every command")
 )
@@ -36,7 +37,7 @@ var notCompared = []string{
 
 func TestCommands(t *testing.T) {
 	if *release == "" {
-		testenv.LeftTo(t, "make promise")
+		testenv.Integration(t)
 	}
 	flags := flagsOfRelease(t)
 	// Both versions call the same participant, because the ID of a problem depends on its address.
@@ -73,16 +74,26 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// flagsOfRelease returns the flags of each command.
+// flagsOfRelease returns the flags of each command. Without a release, they are those of all.
 func flagsOfRelease(t *testing.T) map[string][]string {
-	offers, err := os.ReadFile(filepath.Join(root, supported.ReleasesDir, *release, "offers.txt"))
+	files, err := filepath.Glob(filepath.Join(root, supported.ReleasesDir, cmp.Or(*release, "*"), "offers.txt"))
 	require.NoError(t, err)
+	require.NotEmpty(t, files, "%s has no such release", supported.ReleasesDir)
+	var offers []byte
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		require.NoError(t, err)
+		offers = append(offers, text...)
+	}
 	flags := map[string][]string{}
 	for line := range strings.Lines(string(offers)) {
 		command, rest, isLong := strings.Cut(line, " --")
 		command, isFlag := strings.CutPrefix(command, "flag qiao ")
-		if isFlag && isLong {
-			flags[command] = append(flags[command], "--"+strings.Fields(rest)[0])
+		if !isFlag || !isLong {
+			continue
+		}
+		if name := "--" + strings.Fields(rest)[0]; !slices.Contains(flags[command], name) {
+			flags[command] = append(flags[command], name)
 		}
 	}
 	return flags
