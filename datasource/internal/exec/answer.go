@@ -275,7 +275,7 @@ func (a *answerCheck) judge(ctx context.Context, w *decisionWait, found finding,
 }
 
 // hasCleanSnapshot reports whether the statement has read a snapshot in which no other transaction has an undo record of
-// its rows. What has happened to them since then does not matter.
+// its rows. Changes outside of the snapshot do not affect the answer.
 func (a *answerCheck) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 	if !a.tx.usesSnapshot(ctx) || !w.read.seesUndoLog() {
 		return false
