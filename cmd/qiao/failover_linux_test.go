@@ -281,5 +281,6 @@ func TestDoctorNotesWhatCanLoseCommits(t *testing.T) {
 		"SET GLOBAL sync_binlog = 0, GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL rpl_semi_sync_master_enabled = ON")
 	says("app:app"+dsn[strings.Index(dsn, "@"):],
 		"sync_binlog is 0", "innodb_flush_log_at_trx_commit is 2", "silent for 10000 ms", "it is unknown whether commits wait")
-	says(testenv.PostgreSQL(t)+"&synchronous_commit=off", "synchronous_commit is off")
+	_, dsn = testenv.OwnPostgreSQL(t) // on a shared server, other tests' lock waits would fail the command
+	says(dsn+"&synchronous_commit=off", "synchronous_commit is off")
 }
