@@ -135,3 +135,25 @@ func TestATriggerThatIsYoungerThanTheSnapshotOfTheOnlySession(t *testing.T) {
 	end(false)
 	assert.Zero(t, admin.number("SELECT COUNT(*) FROM trail"))
 }
+
+func TestAWritingDefaultHidesNoForeignKeyFromTheOnlySession(t *testing.T) {
+	server := testenv.PostgreSQL(t)
+	admin := withStock(t, "pgx", server, "CREATE TABLE issued (n INT)", "INSERT INTO issued VALUES (0)",
+		"CREATE FUNCTION issue() RETURNS int LANGUAGE sql AS 'UPDATE issued SET n = n + 1 RETURNING n'",
+		"ALTER TABLE stock ALTER n SET DEFAULT issue()",
+		"CREATE TABLE line (id INT PRIMARY KEY REFERENCES stock)", "CREATE TABLE late (id INT PRIMARY KEY)", "INSERT INTO late VALUES (2)")
+	s := admin.service(datasource.Config{DSN: testenv.PgBouncer(t, server, "transaction", "default_pool_size=1") + "&default_query_exec_mode=exec"})
+	ctx, end := s.begin()
+	require.NoError(t, s.autocommit(takeHot)(ctx))
+	tx, err := s.db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	require.NoError(t, tx.QueryRow(hotStock).Scan(new(int)))
+	admin.exec(t.Context(), "ALTER TABLE late ADD FOREIGN KEY (id) REFERENCES stock ON DELETE CASCADE")
+	_, err = tx.Exec("INSERT INTO stock (id) VALUES (3)")
+	require.NoError(t, err, "the default explains its write")
+	_, err = tx.Exec("DELETE FROM stock WHERE id = 2")
+	assert.ErrorIs(t, err, datasource.ErrRowsMoved)
+	assert.Error(t, tx.Commit())
+	end(false)
+	assert.Equal(t, 1, admin.number("SELECT COUNT(*) FROM late"))
+}

@@ -176,9 +176,9 @@ func (w Writes) Plus(n int, other Writes) Writes {
 
 // TableWriteCounter is a database whose snapshots may hide a foreign key or a trigger, but which shows what these have changed.
 type TableWriteCounter interface {
-	// WrittenTables has, for each table that the transaction has opened for writing, a count of written rows.
+	// WrittenTables has, for each table that the transaction has opened for writing, its counts of written rows.
 	// It may include those of the session's earlier transactions.
-	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]int64, error)
+	WrittenTables(ctx context.Context, s Session) (map[WrittenTable]Writes, error)
 }
 
 // WrittenTable has the full names of a table and of the root of its partitions, which may be itself.

@@ -15,13 +15,16 @@ type cascadeGuard struct {
 	// tables are those that the statement is known to change.
 	tables []*schema.Table
 	// before is nil unless the guard is armed.
-	before map[dialect.WrittenTable]int64
+	before map[dialect.WrittenTable]dialect.Writes
+	// mayCascade means that the statement deletes rows or changes their keys.
+	mayCascade bool
 	// secured is for checkSecured, which notices hidden rows by their effect too.
 	secured []securedTable
 }
 
 // arm must precede the statement.
-func (g *cascadeGuard) arm(ctx context.Context, c *Conn) (err error) {
+func (g *cascadeGuard) arm(ctx context.Context, c *Conn, need meta.Need) (err error) {
+	g.mayCascade = g.mayCascade || need == meta.NeedReferences
 	if counter, ok := c.dialect.(dialect.TableWriteCounter); ok && g.before == nil {
 		g.before, err = counter.WrittenTables(ctx, &c.session)
 	}
@@ -46,12 +49,24 @@ func (g *cascadeGuard) check(ctx context.Context, c *Conn) error {
 		}
 	}
 	after, err := c.dialect.(dialect.TableWriteCounter).WrittenTables(ctx, &c.session)
-	for t, rows := range after {
-		if rows != g.before[t] && !known[t.Name] && !known[t.Root] {
-			return g.explain(ctx, c, t.Name)
-		}
+	if err != nil {
+		return err
 	}
-	return err
+	var other string
+	for t, counts := range after {
+		written := counts.Plus(-1, g.before[t])
+		if written.Rows == 0 || known[t.Name] || known[t.Root] {
+			continue
+		}
+		if g.mayCascade && written.Rows > written.Inserted { // which a foreign key may have done
+			return g.migrated(t.Name)
+		}
+		other = t.Name
+	}
+	if other == "" {
+		return nil
+	}
+	return g.explain(ctx, c, other)
 }
 
 // explain blames a migration for a write to another table, unless the known schema calls a function that writes.
@@ -66,5 +81,9 @@ func (g *cascadeGuard) explain(ctx context.Context, c *Conn, other string) error
 	if slices.ContainsFunc(hidden, func(w meta.HiddenWrite) bool { return slices.ContainsFunc(w.Callers, isKnown) }) {
 		return nil
 	}
+	return g.migrated(other)
+}
+
+func (g *cascadeGuard) migrated(other string) error {
 	return rowsMoved(g.tables[0], "a migration has just made it change table %s too; try the transaction again", other)
 }

@@ -114,7 +114,7 @@ func (t *Tx) confirm(ctx context.Context, c schemaCheck, answers [][][]any) erro
 		return fmt.Errorf("table %s: %w", c.table.Name, errSchemaChanged)
 	}
 	if side, ok := c.probe.Outside.(*outside); ok && side.failed && (c.need == meta.NeedReferences || !t.scope.LocksOnly) {
-		return t.guard.arm(ctx, t.conn) // which covers this statement only
+		return t.guard.arm(ctx, t.conn, c.need) // which covers this statement only
 	}
 	if c.probe.AdmitsDDL { // neither later statements nor other transactions can rely on this check
 		return nil

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
@@ -11,7 +12,8 @@ import (
 // lock stands for a row.
 const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_names[1], root.object_names[2],
 	(pg_stat_get_xact_tuples_inserted(l.relation) + pg_stat_get_xact_tuples_updated(l.relation) +
-		pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text
+		pg_stat_get_xact_tuples_deleted(l.relation) + (NOT current_setting('track_counts')::bool)::int)::text,
+	pg_stat_get_xact_tuples_inserted(l.relation)::text
 	FROM (SELECT relation FROM pg_lock_status() WHERE pid = pg_backend_pid() AND locktype = 'relation' AND mode = 'RowExclusiveLock' OFFSET 0) AS l,
 	pg_identify_object_as_address('pg_catalog.pg_class'::regclass, l.relation, 0) AS t,
 	pg_identify_object_as_address('pg_catalog.pg_class'::regclass, COALESCE(pg_partition_root(l.relation)::oid, l.relation), 0) AS root
@@ -19,12 +21,20 @@ const writtenTables = `SELECT t.object_names[1], t.object_names[2], root.object_
 
 var _ dialect.TableWriteCounter = (*Dialect)(nil)
 
-func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[dialect.WrittenTable]int64, error) {
+func (*Dialect) WrittenTables(ctx context.Context, s dialect.Session) (map[dialect.WrittenTable]dialect.Writes, error) {
 	rows, err := s.Query(ctx, writtenTables)
-	written := make(map[dialect.WrittenTable]int64, len(rows))
-	for i := 0; i < len(rows) && err == nil; i++ {
-		name := func(at int) string { return schema.FullName(dialect.Text(rows[i][at]), dialect.Text(rows[i][at+1])) }
-		written[dialect.WrittenTable{Name: name(0), Root: name(2)}], err = dialect.Int(rows[i][4])
+	if err != nil {
+		return nil, err
 	}
-	return written, err
+	written := make(map[dialect.WrittenTable]dialect.Writes, len(rows))
+	for _, row := range rows {
+		all, allErr := dialect.Int(row[4])
+		inserted, insertedErr := dialect.Int(row[5])
+		if err := cmp.Or(allErr, insertedErr); err != nil {
+			return nil, err
+		}
+		name := func(at int) string { return schema.FullName(dialect.Text(row[at]), dialect.Text(row[at+1])) }
+		written[dialect.WrittenTable{Name: name(0), Root: name(2)}] = dialect.Writes{Rows: int(all), Inserted: int(inserted)}
+	}
+	return written, nil
 }
