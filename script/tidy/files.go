@@ -62,6 +62,7 @@ func (t *tally) checkFile(file sourceFile) {
 			t.checkFunction(file, fn)
 		}
 	}
+	t.checkHeaders(file)
 	if file.test {
 		t.checkSleeps(file)
 	}

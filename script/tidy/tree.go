@@ -32,9 +32,27 @@ func (f Finding) String() string {
 // Module is the tree's module path. The error tells of files that cannot be
 // read or parsed.
 func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
-	t := &tally{module: module, fset: token.NewFileSet(), packages: map[string]*pkg{}}
+	t, err := readTree(tree)
+	if err != nil {
+		return nil, err
+	}
+	t.module = module
 	t.setPackages(rows)
-	err := fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
+	t.checkPackages()
+	slices.SortFunc(t.findings, func(a, b Finding) int {
+		return strings.Compare(fmt.Sprintf("%s:%06d:%s", a.File, a.Line, a.Rule), fmt.Sprintf("%s:%06d:%s", b.File, b.Line, b.Rule))
+	})
+	return t.findings, nil
+}
+
+// readTree parses the tree, and applies the rules that look at one file.
+func readTree(tree fs.FS) (*tally, error) {
+	allowed, err := readAllowance(tree)
+	if err != nil {
+		return nil, err
+	}
+	t := &tally{allowed: allowed, fset: token.NewFileSet(), packages: map[string]*pkg{}}
+	return t, fs.WalkDir(tree, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
@@ -45,14 +63,6 @@ func Check(tree fs.FS, module string, rows []Package) ([]Finding, error) {
 		}
 		return t.read(tree, name)
 	})
-	if err != nil {
-		return nil, err
-	}
-	t.checkPackages()
-	slices.SortFunc(t.findings, func(a, b Finding) int {
-		return strings.Compare(fmt.Sprintf("%s:%06d:%s", a.File, a.Line, a.Rule), fmt.Sprintf("%s:%06d:%s", b.File, b.Line, b.Rule))
-	})
-	return t.findings, nil
 }
 
 // skipped tells which directories hold nothing of ours. Fixtures break the
@@ -81,6 +91,7 @@ type sourceFile struct {
 type tally struct {
 	module   string
 	rows     map[string]Package
+	allowed  allowance
 	fset     *token.FileSet
 	packages map[string]*pkg
 	findings []Finding
