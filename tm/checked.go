@@ -13,7 +13,8 @@ import (
 // Go runs fn in a new goroutine, as a part of the transaction of ctx. The commit waits for it, and in a called service
 // so does the reply. If fn fails or panics, the transaction rolls back, or the reply becomes an error.
 // The contexts of the other functions are then cancelled, and Run or the reply waits up to 3 s for them to return.
-// A retry begins only when they have.
+// A retry begins only when they have. fn may itself call Tx.Commit or Tx.Rollback, with the context that it was given:
+// that call does not wait for fn.
 //
 // Where nothing would wait, as outside of a transaction, Go calls fn itself and returns its error. Otherwise an error
 // means that fn does not run, because another one has failed, or the function or handler has returned.

@@ -2,6 +2,9 @@ package tm_test
 
 import (
 	"context"
+	"log/slog"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -130,6 +133,104 @@ func TestATaskThatIgnoresItsContext(t *testing.T) {
 			assert.Less(t, time.Since(start), c.takes, name)
 			<-time.After(c.cleanup)
 			synctest.Wait()
+		})
+	}
+}
+
+// watchedTx begins a transaction whose hooks take a moment each, and then check their context. It logs no warning.
+func watchedTx(t *testing.T) (*tm.Tx, context.Context) {
+	check := func(ctx context.Context, _ tm.Info) {
+		<-time.After(time.Millisecond)
+		assert.NoError(t, ctx.Err(), "the context of a hook")
+	}
+	hook := tm.Hook{
+		BeforeCommit: check, AfterCommit: check, BeforeRollback: check, AfterRollback: check,
+		AfterCompletion: func(ctx context.Context, info tm.Info, _ error) { check(ctx, info) },
+	}
+	var log strings.Builder
+	m := tm.NewManager(newRecorder(), tm.Config{Hooks: []tm.Hook{hook}, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	tx, err := m.Begin(t.Context(), tm.Options{})
+	require.NoError(t, err)
+	ctx, cancel := tx.Bind(t.Context())
+	t.Cleanup(func() {
+		cancel()
+		assert.Empty(t, log.String())
+	})
+	return tx, ctx
+}
+
+func TestTasksThatEndTheirTxDoNotWaitForThemselves(t *testing.T) {
+	for name, end := range map[string]func(*tm.Tx, context.Context) error{"Commit": (*tm.Tx).Commit, "Rollback": (*tm.Tx).Rollback} {
+		for _, tasks := range []int{1, 2} {
+			synctest.Test(t, func(t *testing.T) {
+				tx, ctx := watchedTx(t)
+				start := time.Now()
+				var ended sync.WaitGroup
+				ended.Add(tasks)
+				for range tasks {
+					require.NoError(t, tm.Go(ctx, func(ctx context.Context) error {
+						defer ended.Done()
+						<-time.After(time.Millisecond)
+						assert.NoError(t, end(tx, ctx), name)
+						assert.NoError(t, ctx.Err(), name)
+						return nil
+					}))
+				}
+				ended.Wait()
+				assert.Less(t, time.Since(start), time.Second, name)
+			})
+		}
+	}
+}
+
+func TestATaskThatCommitsWaitsForTheOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tx, ctx := watchedTx(t)
+		require.NoError(t, tm.Go(ctx, func(context.Context) error {
+			<-time.After(time.Second)
+			return errBusiness
+		}))
+		result := make(chan error)
+		require.NoError(t, tm.Go(ctx, func(ctx context.Context) error {
+			result <- tx.Commit(ctx)
+			return nil
+		}))
+		assert.ErrorIs(t, <-result, errBusiness)
+	})
+}
+
+func TestATaskThatRollsBackCancelsItsParentAfterTheHooks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tx, ctx := watchedTx(t)
+		start := time.Now()
+		cancelled := make(chan struct{})
+		require.NoError(t, tm.Go(ctx, func(ctx context.Context) error {
+			defer close(cancelled)
+			assert.NoError(t, tm.Go(ctx, tx.Rollback))
+			<-ctx.Done()
+			return nil
+		}))
+		<-cancelled
+		assert.Less(t, time.Since(start), time.Second)
+	})
+}
+
+func TestATaskRollsBackBesideTheOwner(t *testing.T) {
+	for name, wait := range map[string]func(context.Context){
+		"at the same time":     func(context.Context) { <-time.After(1500 * time.Microsecond) },
+		"once it is cancelled": func(ctx context.Context) { <-ctx.Done() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			tx, ctx := watchedTx(t)
+			start := time.Now()
+			require.NoError(t, tm.Go(ctx, func(ctx context.Context) error {
+				wait(ctx)
+				assert.NoError(t, tx.Rollback(ctx), name)
+				<-ctx.Done()
+				return nil
+			}))
+			assert.NoError(t, tx.Rollback(ctx), name)
+			assert.Less(t, time.Since(start), time.Second, name)
 		})
 	}
 }

@@ -305,11 +305,13 @@ func (t *Tx) setRollbackOnly(cause error) bool {
 func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
+	done := t.work.Scope().Decide(ctx)
+	defer done()
 	err := t.commit(ctx, t.requestCommit)
+	t.complete(ctx, err) // first, or a cancelled task that rolls back would run the hooks with its context
 	if t.hasEnded() {
 		t.stopTasks(ctx)
 	}
-	t.complete(ctx, err)
 	return err
 }
 
@@ -434,9 +436,11 @@ func (t *Tx) Rollback(ctx context.Context) error {
 	if marked := t.rollbackOnly.Load(); marked != nil {
 		cause = *marked
 	}
+	done := t.work.Scope().Decide(ctx)
+	defer done()
 	err := t.rollback(ctx, cause)
+	t.complete(ctx, err) // first, as in Commit
 	t.stopTasks(ctx)
-	t.complete(ctx, err)
 	return err
 }
 

@@ -34,7 +34,10 @@ type Scope struct {
 	writes map[*Op]struct{}
 	// tasks counts those that are running, and started has all.
 	tasks   int
-	started []task
+	started []*task
+	// deciding is the sum of that of the tasks. While it is not 0, the cancellation of the stopped tasks is put off.
+	deciding int
+	stopped  []*task
 	// changed, if not nil, is closed when a task ends or the scope fails.
 	changed chan struct{}
 	err     error

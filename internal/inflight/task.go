@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/connwait"
@@ -22,14 +23,20 @@ type task struct {
 	cancel context.CancelFunc
 	// detached means that its caller's context never ends. Work that outlives the task may rely on that.
 	detached bool
+	// done and deciding are guarded by Scope.mu. deciding counts the task's calls of Decide that have not ended.
+	done     bool
+	deciding int
 }
+
+// taskKey is the context key of a task of one scope.
+type taskKey struct{ scope *Scope }
 
 // Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
-	detached := ctx.Done() == nil
-	ctx, cancel := context.WithCancel(ctx)
-	if err := s.addTask(task{cancel, detached}); err != nil {
-		defer cancel()
+	t := &task{detached: ctx.Done() == nil}
+	ctx, t.cancel = context.WithCancel(context.WithValue(ctx, taskKey{s}, t))
+	if err := s.addTask(t); err != nil {
+		defer t.cancel()
 		if err == errEnded {
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: err.Error()})
 		}
@@ -42,14 +49,14 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 				err = fmt.Errorf("panic: %v", p) // without the stack, since it goes into the reply
 				slog.ErrorContext(ctx, "a function of tm.Go panicked", "xid", s.call.XID, "panic", p, "stack", string(debug.Stack()))
 			}
-			s.endTask(err)
+			s.endTask(t, err)
 		}()
 		err = fn(connwait.Observe(ctx, s.call.XID)) // again, since WithCancel hides the calls of Done
 	}()
 	return nil
 }
 
-func (s *Scope) addTask(t task) error {
+func (s *Scope) addTask(t *task) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -63,31 +70,86 @@ func (s *Scope) addTask(t task) error {
 	return nil
 }
 
-func (s *Scope) endTask(err error) {
+func (s *Scope) endTask(t *task, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err != nil {
 		s.fail(fmt.Errorf("%w: %w", ErrTask, err))
 	}
+	t.done = true
 	s.tasks--
 	s.wake()
+}
+
+// Decide declares that the caller commits or rolls back, until it calls done. If ctx is that of a running task, the
+// task meanwhile waits neither for itself nor for other tasks that decide. No task is cancelled meanwhile, since the
+// caller's hooks use ctx, which may derive from that of another task.
+func (s *Scope) Decide(ctx context.Context) (done func()) {
+	t, _ := ctx.Value(taskKey{s}).(*task)
+	if t == nil {
+		return func() {}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t.deciding++
+	s.deciding++
+	s.wake()
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		t.deciding--
+		s.deciding--
+		s.cancelStopped()
+	}
+}
+
+// isDecider reports whether ctx is that of a running task that has called Decide. The caller holds s.mu.
+func (s *Scope) isDecider(ctx context.Context) bool {
+	if s.deciding == 0 {
+		return false
+	}
+	t, _ := ctx.Value(taskKey{s}).(*task)
+	return t != nil && !t.done && t.deciding > 0
+}
+
+// mustWait reports whether a task runs that the caller has to wait for. The caller holds s.mu.
+func (s *Scope) mustWait(ctx context.Context) bool {
+	if !s.isDecider(ctx) {
+		return s.tasks > 0
+	}
+	return slices.ContainsFunc(s.started, func(t *task) bool { return !t.done && t.deciding == 0 })
+}
+
+// cancelStopped cancels the tasks that StopTasks has chosen, unless a task decides. The caller holds s.mu.
+func (s *Scope) cancelStopped() {
+	if s.deciding > 0 {
+		return
+	}
+	for _, t := range s.stopped {
+		t.cancel()
+	}
+	s.stopped = nil
 }
 
 // stopGrace is how long StopTasks waits for tasks that do not heed their context.
 const stopGrace = 3 * time.Second
 
 // StopTasks cancels the tasks of a scope that has ended or failed, and waits for them even if ctx has ended. It
-// logs a warning if it gives up.
+// logs a warning if it gives up. A task that decides cancels only those that do not, and waits for none: they may be
+// waiting for it.
 func (s *Scope) StopTasks(ctx context.Context, log *slog.Logger) {
 	s.mu.Lock()
-	started, busy := s.started, s.tasks > 0
-	s.mu.Unlock()
-	for _, t := range started {
-		if busy || !t.detached {
-			t.cancel()
+	busy := s.mustWait(ctx)
+	fromTask := s.isDecider(ctx)
+	for _, t := range s.started {
+		spared := fromTask && t.deciding > 0 || t.detached && !busy
+		if !spared {
+			s.stopped = append(s.stopped, t)
 		}
 	}
-	if !busy {
+	s.cancelStopped()
+	s.mu.Unlock()
+	if !busy || fromTask {
 		return
 	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopGrace)
@@ -130,7 +192,7 @@ func (s *Scope) HasTasks() bool {
 
 // wait releases s.mu meanwhile.
 func (s *Scope) wait(ctx context.Context) error {
-	for s.tasks > 0 && s.err == nil {
+	for s.mustWait(ctx) && s.err == nil {
 		if ctx.Err() != nil {
 			s.fail(fmt.Errorf("a function of tm.Go did not end in time: %w", context.Cause(ctx)))
 		} else {
