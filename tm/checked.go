@@ -26,7 +26,7 @@ func Go(ctx context.Context, fn func(ctx context.Context) error) error {
 }
 
 // stopTasks cancels the functions of Go, and waits a moment for them.
-func (t *Tx) stopTasks(ctx context.Context) { t.work.Scope().StopTasks(ctx, t.manager.log) }
+func (t *Tx) stopTasks(ctx context.Context) { t.work.StopTasks(ctx, t.manager.log) }
 
 // AcceptErrors returns a context for calls whose work is to commit even if they answer with an error, such as a
 // payment that records its refusal. Without it such work is a mismatch. A call whose reply is lost is never accepted.
@@ -36,7 +36,7 @@ var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot 
 
 // newCheck returns what the commit request says about the transaction's work.
 func (t *Tx) newCheck() *txlabel.Check {
-	scope := t.work.Scope()
+	scope := t.work
 	if scope.Idle() && !scope.Checked() {
 		return new(txlabel.Check)
 	}

@@ -9,7 +9,7 @@ import (
 // prepare runs the BeforeCommit hooks and awaits the work under way. It returns why the transaction cannot commit, or
 // nil: nothing can prevent the commit request then.
 func (t *Tx) prepare(ctx context.Context) error {
-	t.awaitTasks(ctx, t.work.Scope().Wait) // first, so that their writes do not count as undeclared
+	t.awaitTasks(ctx, t.work.Wait) // first, so that their writes do not count as undeclared
 	// The other wait comes after the hooks, since a hook may be what ends the work, as by committing a local transaction.
 	t.work.Watch()
 	hooks := t.hooksNow()
@@ -35,7 +35,7 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 	if t.whyNotCommit(ctx) != nil || t.hasEnded() {
 		return
 	}
-	if t.work.Scope().Busy() { // most transactions need no timer
+	if t.work.Busy() { // most transactions need no timer
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithDeadlineCause(ctx, t.deadline(), ErrTimedOut)
 		defer cancel()
@@ -48,7 +48,7 @@ func (t *Tx) awaitTasks(ctx context.Context, wait func(context.Context) error) {
 // awaitWork waits for the writes, tries and unary calls that other goroutines have begun in the transaction.
 func (t *Tx) awaitWork(ctx context.Context) error {
 	t.awaitTasks(ctx, func(ctx context.Context) error {
-		_, err := t.work.Scope().End(ctx)
+		_, err := t.work.End(ctx)
 		return err
 	})
 	if err := t.whyNotCommit(ctx); err != nil {
@@ -68,7 +68,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if failures.Write != nil {
 		t.rollbackOnly.CompareAndSwap(nil, &failures.Write)
 	}
-	t.awaitTasks(ctx, t.work.Scope().Wait) // an awaited call may have failed the scope
+	t.awaitTasks(ctx, t.work.Wait) // an awaited call may have failed the scope
 	if unfinished != nil {
 		return errors.Join(t.whyNotCommit(ctx), unfinished)
 	}

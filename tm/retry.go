@@ -63,7 +63,7 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 	if err := t.awaitRollback(ctx, t.timeout); err != nil {
 		return err
 	}
-	if !t.work.Scope().AwaitTasks(limited) {
+	if !t.work.AwaitTasks(limited) {
 		return errors.Join(fmt.Errorf("%s: %w", t.xid, errTaskRunning), whyEnded(ctx))
 	}
 	return nil

@@ -142,7 +142,7 @@ type Tx struct {
 	// slow: the function of Run failed because something in it did not answer in time.
 	slow bool
 	// work is what this process has under way in the transaction.
-	work *inflight.Group
+	work *inflight.Scope
 	// running: a Run or a Commit is in progress, which will end the transaction.
 	running atomic.Bool
 	// ended is closed by untrack.
@@ -305,7 +305,7 @@ func (t *Tx) setRollbackOnly(cause error) bool {
 func (t *Tx) Commit(ctx context.Context) error {
 	t.running.Store(true)
 	defer t.running.Store(false)
-	done := t.work.Scope().Decide(ctx)
+	done := t.work.Decide(ctx)
 	defer done()
 	err := t.commit(ctx, t.requestCommit)
 	t.complete(ctx, err) // first, or a cancelled task that rolls back would run the hooks with its context
@@ -436,7 +436,7 @@ func (t *Tx) Rollback(ctx context.Context) error {
 	if marked := t.rollbackOnly.Load(); marked != nil {
 		cause = *marked
 	}
-	done := t.work.Scope().Decide(ctx)
+	done := t.work.Decide(ctx)
 	defer done()
 	err := t.rollback(ctx, cause)
 	t.complete(ctx, err) // first, as in Commit
@@ -446,7 +446,7 @@ func (t *Tx) Rollback(ctx context.Context) error {
 
 // rollback is Rollback without the completion hooks.
 func (t *Tx) rollback(ctx context.Context, cause error) error {
-	t.work.Scope().Fail(ErrRolledBack)
+	t.work.Fail(ErrRolledBack)
 	t.beforeRollback(ctx)
 	if t.slow || t.expired() || gaveUp(ctx, t.started) {
 		ctx = context.WithValue(ctx, slowKey{}, true)

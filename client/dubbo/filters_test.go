@@ -421,7 +421,7 @@ func TestWhereTheProviderFilterIsNamed(t *testing.T) {
 type Own struct{ Echo }
 
 // Awaited answers with what a commit would wait for while it runs.
-type Awaited struct{ work *inflight.Group }
+type Awaited struct{ work *inflight.Scope }
 
 func (a *Awaited) Where(ctx context.Context, _ string) (string, error) {
 	_, err := a.work.Seal(ctx, time.Now())

@@ -18,7 +18,7 @@ import (
 )
 
 // tracked begins a global transaction whose writes are tracked. Its XID is unique in the process.
-func (e *env) tracked() (context.Context, *inflight.Group) {
+func (e *env) tracked() (context.Context, *inflight.Scope) {
 	x := xid.New("127.0.0.1:8091", rand.Int64())
 	group := inflight.Open(x)
 	e.t.Cleanup(group.Close)
@@ -26,7 +26,7 @@ func (e *env) tracked() (context.Context, *inflight.Group) {
 }
 
 // seal returns the failure of an awaited write. No write may be running.
-func (e *env) seal(group *inflight.Group) error {
+func (e *env) seal(group *inflight.Scope) error {
 	e.t.Helper()
 	failures, err := group.Seal(e.t.Context(), time.Now())
 	require.NoError(e.t, err)

@@ -34,7 +34,8 @@ func NewCall(ctx context.Context) *Call {
 	defer s.mu.Unlock()
 	s.calls++
 	if s.id != 0 {
-		c.scope, c.Path = s, s.callPath(s.calls)
+		c.scope = s
+		c.Path = s.callPath(s.calls)
 	}
 	return c
 }
@@ -63,7 +64,8 @@ func (c *Call) Accept(r ext.Receipt) {
 	if !c.answered {
 		s.answered = append(s.answered, c)
 	}
-	c.receipt, c.answered = r, true
+	c.receipt = r
+	c.answered = true
 }
 
 // Unverified records a success without a receipt.

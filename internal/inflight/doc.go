@@ -1,6 +1,5 @@
 // Package inflight tracks the work that this process has under way in a global transaction, so that a commit can wait
 // for it. Data sources, actions and RPC filters report their operations; the transaction manager awaits them.
 //
-// A [Group] has the operations of a transaction that this process began. A [Scope] has the receipt and the tasks of
-// one function or handler; see tm/DESIGN.md.
+// A [Scope] has the operations, the tasks and the receipt of one function or handler; see tm/DESIGN.md.
 package inflight

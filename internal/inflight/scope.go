@@ -7,14 +7,16 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Scope is one execution of code in a global transaction: the initiator's, or one run of a handler. It collects the
-// receipt of that execution. Code that has joined by the XID alone has the nil scope, whose methods collect nothing.
+// Scope is one execution of code in a global transaction: the initiator's, or one run of a handler. It tracks the
+// running work of that execution, and collects its receipt. The initiator's also tracks all other operations of the
+// transaction in this process. Code that has joined by the XID alone has the nil scope, whose methods collect nothing.
 type Scope struct {
 	// call is the one that the scope serves. The initiator's has no path.
 	call ext.Call
@@ -22,6 +24,15 @@ type Scope struct {
 	id uint64
 
 	mu sync.Mutex
+	// changed, if not nil, is closed by wake.
+	changed chan struct{}
+	// err is the first failure.
+	err error
+	// ended is set by End: the function or handler has returned.
+	ended bool
+
+	// The receipt (call.go).
+
 	// marked: a request key has the scope's mark, so a branch may exist even if none is counted.
 	marked   bool
 	branches uint64
@@ -30,18 +41,50 @@ type Scope struct {
 	answered []*Call
 	// later is the step that Provisional adds to the paths of further calls.
 	later string
-	// writes has those that are running. It is nil until the first.
-	writes map[*Op]struct{}
+
+	// Tasks (task.go).
+
 	// tasks counts those that are running, and started has all.
 	tasks   int
 	started []*task
 	// deciding is the sum of that of the tasks. While it is not 0, the cancellation of the stopped tasks is put off.
 	deciding int
 	stopped  []*task
-	// changed, if not nil, is closed when a task ends or the scope fails.
-	changed chan struct{}
-	err     error
-	ended   bool
+
+	// Operations (op.go), and the initiator's wait for them (seal.go).
+
+	// ops has those that are running, and says of each whether Seal reports how it ends.
+	ops map[*Op]bool
+	// writes counts all that the scope has owned.
+	writes       uint64
+	gate         gate
+	ignoresCalls bool
+	failures     Failures
+	// quietAt is when the goroutines of the awaited operations count as finished.
+	quietAt time.Time
+}
+
+// initiators maps an XID to its initiator's *Scope. It is process-wide because work can join by the XID alone: through
+// another client, a framework's own context, or xid.NewContext.
+var initiators sync.Map
+
+// Open returns the initiator's scope of transaction xid, which is found by that XID until Close.
+func Open(xid string) *Scope { return OpenChecked(xid, false) }
+
+// OpenChecked is Open for a transaction that may be checked.
+func OpenChecked(xid string, checked bool) *Scope {
+	s := &Scope{call: ext.Call{XID: xid, Checked: checked}, id: newID()}
+	initiators.Store(xid, s)
+	return s
+}
+
+// Close stops finding the initiator's scope by its XID.
+func (s *Scope) Close() { initiators.CompareAndDelete(s.call.XID, s) }
+
+func find(xid string) *Scope {
+	v, _ := initiators.Load(xid)
+	s, _ := v.(*Scope)
+	return s
 }
 
 // ContextKey is the key of a handler's scope. It is a string for the same reason as xid.ContextKey.
@@ -72,10 +115,7 @@ func ScopeOf(ctx context.Context) *Scope {
 	if s, _ := ctx.Value(ContextKey).(*Scope); s != nil && s.call.XID == x {
 		return s
 	}
-	if g := find(x); g != nil {
-		return g.Scope()
-	}
-	return nil
+	return find(x)
 }
 
 // Checked reports whether the transaction refuses hazards.
@@ -117,30 +157,6 @@ func (s *Scope) Unmarked() {
 	}
 }
 
-// StartWrite is the function [StartWrite] for a write of the scope, which End then sees.
-func (s *Scope) StartWrite(xid, what string) (*Op, error) {
-	op, err := StartWrite(xid, what)
-	if s == nil {
-		return op, err
-	}
-	s.mu.Lock()
-	failed := s.err != nil
-	if err == nil {
-		if op == nil {
-			op = &Op{what: what}
-		}
-		if s.writes == nil {
-			s.writes = make(map[*Op]struct{})
-		}
-		op.scope, s.writes[op] = s, struct{}{}
-	}
-	s.mu.Unlock()
-	if err != nil && !failed { // a rollback loses nothing
-		hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: what + " was refused, because the commit had been requested"})
-	}
-	return op, err
-}
-
 // Fail makes Wait and End return err, unless the scope has failed before.
 func (s *Scope) Fail(err error) {
 	if s != nil {
@@ -155,11 +171,17 @@ func (s *Scope) fail(err error) {
 	s.wake()
 }
 
+func (s *Scope) failed() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.err != nil
+}
+
 // Idle reports whether the scope has had no write, branch, call or task.
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.writes == nil && s.branches == 0 && s.calls == 0 && s.started == nil
+	return s.writes == 0 && s.branches == 0 && s.calls == 0 && s.started == nil
 }
 
 // End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
@@ -170,9 +192,10 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 	s.mu.Lock()
 	err := s.wait(ctx)
 	s.ended = true
-	receipt, running := s.receipt(s.marked), ""
-	for op := range s.writes {
-		if !op.aborted() {
+	receipt := s.receipt(s.marked)
+	var running string
+	for op := range s.ops {
+		if op.owner == s && !op.aborted() {
 			running = op.what
 		}
 	}
@@ -189,3 +212,26 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 }
 
 var errUndeclared = errors.New("wait for it, or start it with tm.Go")
+
+// awaitChange releases s.mu until wake is called, ctx ends or timeout fires. timeout may be nil.
+func (s *Scope) awaitChange(ctx context.Context, timeout <-chan time.Time) {
+	if s.changed == nil {
+		s.changed = make(chan struct{})
+	}
+	changed := s.changed
+	s.mu.Unlock()
+	defer s.mu.Lock()
+	select {
+	case <-changed:
+	case <-ctx.Done():
+	case <-timeout:
+	}
+}
+
+// wake makes everybody in awaitChange look at the scope again. The caller holds s.mu.
+func (s *Scope) wake() {
+	if s.changed != nil {
+		close(s.changed)
+		s.changed = nil
+	}
+}

@@ -10,67 +10,87 @@ import (
 // sealing at once would cut exactly between a debit and its credit. A commit that awaits nothing does not wait.
 const QuietPeriod = 200 * time.Millisecond
 
-// Watch makes Seal report the failures of the operations that run now. Earlier failures are not reported: the
-// application could see them before it asked for the commit.
-func (g *Group) Watch() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.watch()
+// gate says how the initiator's scope treats a new operation.
+type gate uint8
+
+const (
+	// open admits it.
+	open gate = iota
+	// draining admits it as an awaited one: Seal is waiting.
+	draining
+	// sealed refuses it.
+	sealed
+)
+
+// Failures has the first error of the awaited writes, and that of the awaited calls.
+type Failures struct{ Write, Call error }
+
+// IgnoreCalls makes Seal wait only for writes.
+func (s *Scope) IgnoreCalls() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ignoresCalls = true
 }
 
-func (g *Group) watch() {
-	for op := range g.ops {
-		op.awaited = op.awaited || !op.aborted()
+// Watch makes Seal report the failures of the operations that run now. Earlier failures are not reported: the
+// application could see them before it asked for the commit.
+func (s *Scope) Watch() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watch()
+}
+
+func (s *Scope) watch() {
+	for op := range s.ops {
+		if !op.aborted() {
+			s.ops[op] = true
+		}
 	}
 }
 
 // Seal waits until no operation runs, and refuses writes from then on. It returns early when an awaited write has failed,
 // and when ctx ends or the deadline passes: the error then names an operation that still runs.
-func (g *Group) Seal(ctx context.Context, deadline time.Time) (Failures, error) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	defer func() { g.sealed = true }()
-	g.watch()
-	g.waiting = true
-	for g.failures.Write == nil {
+func (s *Scope) Seal(ctx context.Context, deadline time.Time) (Failures, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.watch()
+	if s.gate == open {
+		s.gate = draining
+	}
+	err := s.drain(ctx, deadline)
+	s.gate = sealed
+	return s.failures, err
+}
+
+// drain is the wait of Seal. It releases s.mu meanwhile.
+func (s *Scope) drain(ctx context.Context, deadline time.Time) error {
+	for s.failures.Write == nil {
 		wait := time.Until(deadline)
-		if len(g.ops) == 0 {
-			wait = min(wait, time.Until(g.quietAt))
+		if len(s.ops) == 0 {
+			wait = min(wait, time.Until(s.quietAt))
 		}
 		if ctx.Err() != nil || wait <= 0 {
-			for op := range g.ops {
-				return g.failures, fmt.Errorf("%s was still running at the commit, and did not end in time", op.what)
+			for op := range s.ops {
+				return fmt.Errorf("%s was still running at the commit, and did not end in time", op.what)
 			}
-			break
+			return nil
 		}
-		if g.changed == nil {
-			g.changed = make(chan struct{})
-		}
-		changed := g.changed
-		g.mu.Unlock()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
-		g.mu.Lock()
+		s.awaitChange(ctx, time.After(wait))
 	}
-	return g.failures, nil
+	return nil
 }
 
 // Waited reports whether an operation succeeded only after Watch or Seal was called.
-func (g *Group) Waited() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return !g.quietAt.IsZero()
+func (s *Scope) Waited() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.quietAt.IsZero()
 }
 
 // Unseal accepts writes and tasks again.
-func (g *Group) Unseal() {
-	g.scope.mu.Lock()
-	g.scope.ended = false
-	g.scope.mu.Unlock()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.sealed, g.waiting = false, false
+func (s *Scope) Unseal() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.ended = false
+	s.gate = open
 }

@@ -164,7 +164,7 @@ func (s *Scope) AwaitTasks(ctx context.Context) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.tasks > 0 && ctx.Err() == nil {
-		s.awaitChange(ctx)
+		s.awaitChange(ctx, nil)
 	}
 	return s.tasks == 0
 }
@@ -196,29 +196,8 @@ func (s *Scope) wait(ctx context.Context) error {
 		if ctx.Err() != nil {
 			s.fail(fmt.Errorf("a function of tm.Go did not end in time: %w", context.Cause(ctx)))
 		} else {
-			s.awaitChange(ctx)
+			s.awaitChange(ctx, nil)
 		}
 	}
 	return s.err
-}
-
-// awaitChange releases s.mu until wake is called or ctx ends.
-func (s *Scope) awaitChange(ctx context.Context) {
-	if s.changed == nil {
-		s.changed = make(chan struct{})
-	}
-	changed := s.changed
-	s.mu.Unlock()
-	defer s.mu.Lock()
-	select {
-	case <-changed:
-	case <-ctx.Done():
-	}
-}
-
-func (s *Scope) wake() {
-	if s.changed != nil {
-		close(s.changed)
-		s.changed = nil
-	}
 }
