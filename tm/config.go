@@ -98,8 +98,13 @@ func AddHook(ctx context.Context, h Hook) bool {
 
 // tooLateFor reports whether a step that h has a function for has passed. The caller holds t.mu.
 func (t *Tx) tooLateFor(h Hook) bool {
-	return t.decided && (t.completed.Load() || h.BeforeCommit != nil || h.BeforeRollback != nil && t.hasEnded()) ||
-		t.notified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil)
+	if t.notified.Load() && (h.AfterCommit != nil || h.AfterRollback != nil) {
+		return true
+	}
+	if t.state == active {
+		return false
+	}
+	return t.completed.Load() || h.BeforeCommit != nil || h.BeforeRollback != nil && t.hasEnded()
 }
 
 // Guard protects a service, or its coordinator, from more transactions than it

@@ -76,10 +76,12 @@ func (d *degrade) record(ctx context.Context, err error) {
 		d.streak = 0
 		return
 	}
-	if d.streak++; d.streak < d.check.AllowTimes {
+	d.streak++
+	if d.streak < d.check.AllowTimes {
 		return
 	}
-	d.streak, d.degraded = 0, !d.degraded
+	d.streak = 0
+	d.degraded = !d.degraded
 	if d.degraded {
 		d.log.Warn("no coordinator answers: from now on Run works WITHOUT global transactions", "failures", d.check.AllowTimes)
 	} else {

@@ -83,8 +83,8 @@ func (t *Tx) beforeRollback(ctx context.Context) {
 	t.manager.notify(t.hooksNow(), "before rollback", func(h Hook) func() { return bind(inside, h.BeforeRollback, t.info()) })
 }
 
-// committed reports the result of a commit to the hooks and the failure handler.
-func (t *Tx) committed(ctx context.Context, err error) {
+// reportCommit reports the result of a commit to the hooks and the failure handler.
+func (t *Tx) reportCommit(ctx context.Context, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
 		t.manager.failed(ctx, CommitFailed, t.info(), err)
@@ -96,8 +96,8 @@ func (t *Tx) committed(ctx context.Context, err error) {
 	t.manager.notify(t.hooksNow(), "after commit", func(h Hook) func() { return bind(ctx, h.AfterCommit, t.info()) })
 }
 
-// rolledBack does the same for a rollback.
-func (t *Tx) rolledBack(ctx context.Context, status protocol.GlobalStatus, err error) {
+// reportRollback does the same for a rollback.
+func (t *Tx) reportRollback(ctx context.Context, status protocol.GlobalStatus, err error) {
 	ctx = t.without(ctx)
 	if err != nil {
 		t.manager.failed(ctx, RollbackFailed, t.info(), err)
@@ -112,7 +112,7 @@ func (t *Tx) rolledBack(ctx context.Context, status protocol.GlobalStatus, err e
 	t.manager.notify(t.hooksNow(), "after rollback", func(h Hook) func() { return bind(ctx, h.AfterRollback, t.info()) })
 }
 
-// complete notifies the hooks and the guard of the end, once.
+// complete notifies the hooks and the Guard of the end, once.
 func (t *Tx) complete(ctx context.Context, err error) {
 	if !t.completed.CompareAndSwap(false, true) {
 		return

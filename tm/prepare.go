@@ -19,15 +19,24 @@ func (t *Tx) prepare(ctx context.Context) error {
 		if err := t.awaitWork(ctx); err != nil {
 			return err
 		}
-		t.mu.Lock()
-		hooks = t.hooks[seen:] // added by the awaited work
-		t.decided = len(hooks) == 0
-		t.mu.Unlock()
+		hooks = t.finishPreparing(seen)
 		if len(hooks) == 0 {
 			return t.whyNotCommit(ctx)
 		}
 		t.work.Unseal()
 	}
+}
+
+// finishPreparing returns the hooks that the awaited work has added after the first seen. Only if there are none is the
+// transaction prepared, under the same lock, so that AddHook accepts no hook that would be skipped.
+func (t *Tx) finishPreparing(seen int) (added []Hook) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	added = t.hooks[seen:]
+	if len(added) == 0 {
+		t.state = t.state.next(workAwaited)
+	}
+	return added
 }
 
 // awaitTasks calls wait, for the functions of Go, until the time-out. Its error prevents the commit.
@@ -84,7 +93,11 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 func (t *Tx) unprepare() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.decided = t.hasEnded()
+	e := requestNotSent
+	if t.hasEnded() {
+		e = givenUp
+	}
+	t.state = t.state.next(e)
 	t.work.Unseal()
 }
 

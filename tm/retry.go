@@ -29,7 +29,10 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 	first := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
 	for n := 0; ; n++ {
 		tx, err := m.launch(ctx, opts, fn)
-		if tx == nil || !tx.aborted.Load() || ctx.Err() != nil {
+		if tx == nil || err == nil || ctx.Err() != nil {
+			return err
+		}
+		if s, _ := tx.current(); !s.rollsBack() {
 			return err
 		}
 		again := n < opts.Retries && opts.retries(err)
@@ -72,7 +75,7 @@ func (t *Tx) awaitAttempt(ctx context.Context) error {
 // awaitRollback returns nil once every branch is rolled back. Until then another attempt could read what this one has
 // left, and conclude that the work is done.
 func (t *Tx) awaitRollback(ctx context.Context, limit time.Duration) error {
-	if !t.undoing.Load() || t.manager.cfg.IgnoreUnfinishedRollback {
+	if _, status := t.current(); !rollbackInProgress(status) || t.manager.cfg.IgnoreUnfinishedRollback {
 		return nil
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)

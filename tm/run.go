@@ -134,7 +134,7 @@ func (m *Manager) launch(ctx context.Context, opts Options, fn func(ctx context.
 	defer func() {
 		if !decided { // by a panic of the function or of a rule, or by runtime.Goexit, which goes on after this
 			err = errors.New("the function panicked")
-			_ = tx.rollback(ctx, err)
+			_, _ = tx.rollback(ctx, err, false)
 		}
 		tx.end()
 		tx.stopTasks(ctx)
@@ -195,17 +195,16 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 		}
 		return err
 	}
-	t.slow = isSlow(err)
-	undone := t.rollback(ctx, err)
-	var conflict interface{ HeldBy(xid string) bool } // a *rm.LockConflict
-	if errors.As(err, &conflict) && conflict.HeldBy(t.XID()) {
+	conflict, undone := t.rollback(ctx, err, isSlow(err))
+	var own interface{ HeldBy(xid string) bool } // a *rm.LockConflict
+	if errors.As(err, &own) && own.HeldBy(t.XID()) {
 		err = nonRetryable(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call", err))
 	}
 	switch {
 	case errors.As(undone, new(*Outcome)):
 		err = nonRetryable(err)
-	case t.conflict != nil && !errors.Is(err, ErrLockConflict): // another service met it, whose answer does not tell
-		err = errors.Join(err, t.conflict)
+	case conflict != nil && !errors.Is(err, ErrLockConflict): // another service met it, whose answer does not tell
+		err = errors.Join(err, conflict)
 	}
 	if undone != nil {
 		return errors.Join(err, undone)

@@ -96,15 +96,20 @@ func (m *Manager) refusal(ctx context.Context) error {
 // end notes that the transaction's owner has decided it, or given it up.
 func (t *Tx) end() {
 	t.mu.Lock()
-	t.decided = true
-	t.mu.Unlock()
+	defer t.mu.Unlock()
+	t.state = t.state.next(givenUp)
 	t.untrack()
 }
 
-// untrack releases what the Manager holds for an open transaction.
-func (t *Tx) untrack() {
+// expire untracks a Tx whose time-out has passed. Its state stays, since its owner may yet come to end it.
+func (t *Tx) expire() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.untrack()
+}
+
+// untrack releases what the Manager keeps for an open transaction. The caller holds t.mu.
+func (t *Tx) untrack() {
 	if t.hasEnded() {
 		return
 	}
@@ -125,7 +130,7 @@ func (t *Tx) hasEnded() bool {
 	}
 }
 
-// txSet holds the open transactions of a Manager.
+// txSet has the open transactions of a Manager.
 type txSet struct {
 	mu  sync.Mutex
 	txs map[*Tx]struct{}

@@ -3,7 +3,6 @@ package tm
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -22,10 +21,6 @@ import (
 
 // DefaultTimeout is the time-out of a transaction that names none.
 const DefaultTimeout = 60 * time.Second
-
-// rollbackWait bounds how long a rollback request may outlive the caller's context. After that, the coordinator's
-// time-out rolls back.
-const rollbackWait = 10 * time.Second
 
 // Coordinator is a transaction manager's interface to the transaction coordinator. client implements it over the
 // wire.
@@ -124,34 +119,24 @@ type Tx struct {
 	timeout time.Duration
 	// started lies before the coordinator's own start, so that a deadline seen
 	// here is never later than the coordinator's.
-	started      time.Time
-	rollbackOnly atomic.Pointer[error]
-	// commitSent: a commit request may have been executed, so only the coordinator knows the outcome.
-	commitSent atomic.Bool
-	// commitStatus is the answer to the last commit request, if that has succeeded.
-	commitStatus atomic.Pointer[protocol.GlobalStatus]
-	// aborted: the coordinator has confirmed that the transaction rolls back.
-	aborted atomic.Bool
-	// undoing: at that time some branches had not been rolled back yet.
-	undoing atomic.Bool
-	// notified: the hooks know the decision. completed: they and the guard know of the end.
-	notified, completed atomic.Bool
-	exit                func(error) // the guard's
-	// conflict is the lock that a participant did not get, as the answer to the rollback says.
-	conflict error
-	// slow: the function of Run failed because something in it did not answer in time.
-	slow bool
+	started time.Time
+	exit    func(error) // the Guard's
 	// work is what this process has under way in the transaction.
 	work *inflight.Scope
-	// running: a Run or a Commit is in progress, which will end the transaction.
-	running atomic.Bool
 	// ended is closed by untrack.
 	ended chan struct{}
+	// rollbackOnly is the first reason not to commit.
+	rollbackOnly atomic.Pointer[error]
+	// running: a Run or a Commit is in progress, which will end the transaction.
+	running atomic.Bool
+	// notified: the hooks know the decision. completed: they and the Guard know of the end. Either may come first.
+	notified, completed atomic.Bool
 
 	mu    sync.Mutex
-	hooks []Hook
-	// decided: it is too late to prevent the commit, or the transaction has ended.
-	decided bool
+	state state
+	// status is the answer that has confirmed the commit or the rollback.
+	status protocol.GlobalStatus
+	hooks  []Hook
 	// expiry untracks a Tx that its owner abandons.
 	expiry *time.Timer
 }
@@ -167,7 +152,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 	t.running.Store(false)
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.expiry = time.AfterFunc(time.Until(t.deadline()), t.untrack)
+	t.expiry = time.AfterFunc(time.Until(t.deadline()), t.expire)
 	return t, nil
 }
 
@@ -211,7 +196,8 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		t.exit = exit
 	}
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
-	t.started, t.ended = time.Now(), make(chan struct{})
+	t.started = time.Now()
+	t.ended = make(chan struct{})
 	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
@@ -221,7 +207,8 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	if err != nil {
 		return err
 	}
-	t.xid, t.work = x, inflight.OpenChecked(x, m.cfg.Checked)
+	t.xid = x
+	t.work = inflight.OpenChecked(x, m.cfg.Checked)
 	if m.cfg.IgnoreRunningCalls {
 		t.work.IgnoreCalls()
 	}
@@ -288,124 +275,11 @@ func SetRollbackOnly(ctx context.Context, cause error) bool {
 func (t *Tx) setRollbackOnly(cause error) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !t.decided {
-		t.rollbackOnly.CompareAndSwap(nil, &cause)
+	if t.state != active {
+		return false
 	}
-	return !t.decided
-}
-
-// Commit commits the transaction; nil means that the coordinator has decided so, though branches may still be
-// carrying it out. It rolls back instead, and returns why, when the time-out has passed (ErrTimedOut), when a
-// participant prevented the commit (ErrRollbackOnly) or when ctx has ended. Other errors are an *Outcome or those of
-// Coordinator; they wrap ErrOutcomeUnknown unless the request certainly was not carried out, in which case the
-// time-out rolls back. Commit is safe to retry: once a request may have been carried out, it only asks how the
-// transaction ends.
-//
-// Commit first waits for work that other goroutines have under way, as Run does.
-func (t *Tx) Commit(ctx context.Context) error {
-	t.running.Store(true)
-	defer t.running.Store(false)
-	done := t.work.Decide(ctx)
-	defer done()
-	err := t.commit(ctx, t.requestCommit)
-	t.complete(ctx, err) // first, or a cancelled task that rolls back would run the hooks with its context
-	if t.hasEnded() {
-		t.stopTasks(ctx)
-	}
-	return err
-}
-
-// commit is Commit without the completion hooks. request asks the coordinator.
-func (t *Tx) commit(ctx context.Context, request func(context.Context) error) error {
-	if !t.commitSent.Load() {
-		if err := t.prepare(ctx); err != nil {
-			err = errors.Join(err, t.rollback(ctx, err))
-			if errors.Is(err, inflight.ErrTask) && !errors.Is(err, ErrLockConflict) { // as for the error of Run's function
-				err = errors.Join(err, t.conflict)
-			}
-			t.committed(ctx, err)
-			return err
-		}
-	}
-	err := request(ctx)
-	if outcome, ok := errors.AsType[*Outcome](err); ok {
-		t.aborted.Store(errors.Is(outcome, ErrRolledBack))
-		t.undoing.Store(rollbackInProgress(outcome.Status))
-	}
-	if !t.commitSent.Load() && errors.Is(err, ErrUnavailable) {
-		t.unprepare()
-	} else {
-		t.end()
-	}
-	t.committed(ctx, err)
-	return err
-}
-
-func (t *Tx) requestCommit(ctx context.Context) error {
-	t.commitStatus.Store(nil)
-	check := t.newCheck()
-	status, err := t.manager.coordinator.Commit(check.With(ctx), t.xid)
-	t.manager.degrade.record(ctx, err)
-	switch unknown := err == nil && status == protocol.StatusFinished; {
-	case unknown && !t.commitSent.Load():
-		return commitOutcome(t.xid, status)
-	case unknown || errors.Is(err, ErrNotFound):
-		t.commitSent.Store(true)
-		return forgotten(t.xid)
-	case err == nil:
-		t.commitSent.Store(true)
-		outcome := commitOutcome(t.xid, status)
-		if outcome == nil {
-			t.commitStatus.Store(new(status))
-		}
-		return t.applyVerdict(ctx, check, outcome)
-	}
-	if !certainlyNotCommitted(err) {
-		t.commitSent.Store(true)
-	}
-	if t.commitSent.Load() {
-		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-	}
-	return fmt.Errorf("commit of %s: %w", t.xid, err)
-}
-
-// requestLastCommit is requestCommit for Run, whose caller cannot ask again. If ctx ends the request, it still ends the
-// transaction, whose rows would otherwise stay locked until the time-out.
-func (t *Tx) requestLastCommit(ctx context.Context) error {
-	err := t.requestCommit(ctx)
-	switch {
-	case err == nil, ctx.Err() == nil, errors.As(err, new(*Outcome)):
-		return err
-	case !t.commitSent.Load():
-		return errors.Join(err, t.rollback(ctx, err))
-	case time.Until(t.deadline()) <= rollbackWait: // as after a deadline of ctx: the time-out is just as quick
-		return err
-	}
-	// The request may still arrive, so it is repeated: not every coordinator orders a commit and a rollback that race.
-	ctx, cancel := withGracePeriod(ctx)
-	defer cancel()
-	var again error
-	switch status, failed := t.manager.coordinator.Status(ctx, t.xid); { // unlike a commit, it does not wait for phase two
-	case failed != nil, status == protocol.StatusFinished:
-		return err
-	case status == protocol.StatusBegin:
-		again = t.requestCommit(ctx)
-	default:
-		again = commitOutcome(t.xid, status)
-	}
-	if errors.Is(again, ErrOutcomeUnknown) {
-		return err
-	}
-	return again
-}
-
-// certainlyNotCommitted reads the error of a commit request.
-func certainlyNotCommitted(err error) bool {
-	var lost *Unavailable
-	if errors.As(err, &lost) {
-		return lost.SafeToRetry
-	}
-	return errors.Is(err, ErrTimedOut)
+	t.rollbackOnly.CompareAndSwap(nil, &cause)
+	return true
 }
 
 // whyEnded returns the error of ctx with its cause, or nil.
@@ -418,112 +292,3 @@ func whyEnded(ctx context.Context) error {
 }
 
 func (t *Tx) expired() bool { return time.Since(t.started) >= t.timeout }
-
-// Rollback rolls the transaction back. It does so even when ctx has ended, and takes at most 10 s after that. An
-// error is an *Outcome or one of Coordinator's; a coordinator that did not receive the request rolls back when the
-// time-out passes. Rollback is safe to retry.
-//
-// It is also safe to defer: after a Commit that has succeeded, it does nothing and returns ErrCommitted. After one
-// whose outcome is unknown it may come too late: the error then wraps ErrHeuristic, or ErrOutcomeUnknown if the
-// coordinator has forgotten the transaction.
-//
-// To record why with the coordinator, call SetRollbackOnly first.
-func (t *Tx) Rollback(ctx context.Context) error {
-	if status := t.commitStatus.Load(); status != nil {
-		return &Outcome{XID: t.xid, Asked: "rollback", Status: *status, kinds: []error{ErrCommitted, ErrHeuristic}}
-	}
-	var cause error
-	if marked := t.rollbackOnly.Load(); marked != nil {
-		cause = *marked
-	}
-	done := t.work.Decide(ctx)
-	defer done()
-	err := t.rollback(ctx, cause)
-	t.complete(ctx, err) // first, as in Commit
-	t.stopTasks(ctx)
-	return err
-}
-
-// rollback is Rollback without the completion hooks.
-func (t *Tx) rollback(ctx context.Context, cause error) error {
-	t.work.Fail(ErrRolledBack)
-	t.beforeRollback(ctx)
-	if t.slow || t.expired() || gaveUp(ctx, t.started) {
-		ctx = context.WithValue(ctx, slowKey{}, true)
-	}
-	status, conflict, err := rollback(t.manager.withCause(ctx, cause), t.manager.coordinator, t.xid, t.commitSent.Load())
-	t.conflict = conflict
-	t.aborted.Store(err == nil)
-	t.undoing.Store(rollbackInProgress(status))
-	t.end()
-	t.rolledBack(ctx, status, err)
-	return err
-}
-
-// withCause returns the context for a rollback request. cause may be nil.
-func (m *Manager) withCause(ctx context.Context, cause error) context.Context {
-	var text string
-	switch {
-	case cause == nil:
-	case m.cfg.RollbackCause != nil:
-		m.callHook("rollback cause", func() { text = m.cfg.RollbackCause(cause) })
-	default:
-		text = fmt.Sprint(cause) // survives an Error method that panics, as that of a nil pointer may
-	}
-	return txlabel.Cause.With(ctx, text)
-}
-
-type slowKey struct{}
-
-// TookTooLong reports, in Coordinator.Rollback, whether the cause is slowness: the transaction timed out, its caller
-// stopped waiting, or a call in it did. The coordinator shows such rollbacks to its operator.
-func TookTooLong(ctx context.Context) bool { return ctx.Value(slowKey{}) != nil }
-
-// minSlowCancel is the age from which a cancelled transaction counts as too slow for its caller. Earlier
-// cancellations have other reasons.
-const minSlowCancel = time.Second
-
-// gaveUp reports whether the caller of a transaction did not wait for its end.
-func gaveUp(ctx context.Context, started time.Time) bool {
-	return errors.Is(ctx.Err(), context.DeadlineExceeded) || ctx.Err() != nil && time.Since(started) >= minSlowCancel
-}
-
-// isSlow reports whether an error says that something did not answer in time. Whoever waits for a row lock is counted
-// elsewhere.
-func isSlow(err error) bool {
-	var late interface{ Timeout() bool }
-	return (errors.Is(err, context.DeadlineExceeded) || errors.As(err, &late) && late.Timeout()) && !errors.Is(err, ErrLockConflict)
-}
-
-// rollback rolls x back; asked is Tx.commitSent.
-func rollback(ctx context.Context, c Coordinator, x string, asked bool) (status protocol.GlobalStatus, conflict, err error) {
-	ctx, cancel := withGracePeriod(ctx)
-	defer cancel()
-	if teller, ok := c.(ConflictTeller); ok {
-		status, conflict, err = teller.RollbackTelling(ctx, x)
-	} else {
-		status, err = c.Rollback(ctx, x)
-	}
-	if err != nil {
-		return status, nil, fmt.Errorf("rollback of %s: %w", x, err)
-	}
-	return status, conflict, rollbackOutcome(x, status, asked)
-}
-
-// withGracePeriod returns a context that ends rollbackWait after ctx, or rollbackWait from now if ctx has ended.
-func withGracePeriod(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() != nil { // the coordinator's client divides a time that it knows
-		return context.WithTimeout(context.WithoutCancel(ctx), rollbackWait)
-	}
-	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() {
-		timer := time.NewTimer(rollbackWait)
-		defer timer.Stop()
-		select {
-		case <-timer.C:
-			cancel()
-		case <-longer.Done():
-		}
-	})
-	return longer, func() { stop(); cancel() }
-}

@@ -33,9 +33,10 @@ func (m *Manager) Wait(ctx context.Context, x string) (protocol.GlobalStatus, er
 		if err != nil {
 			return last, err
 		}
-		if last = status; isFinal(status) {
+		if isFinal(status) {
 			return status, nil
 		}
+		last = status
 		timer.Reset(backoff.Delay(attempt, firstPoll, maxPoll))
 	}
 }
