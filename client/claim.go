@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/qiao-tx/qiao/internal/claim"
+	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )

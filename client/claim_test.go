@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/claim"
+	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )

@@ -21,7 +21,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/internal/claim"
+	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 

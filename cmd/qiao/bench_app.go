@@ -19,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/certs"
 	"github.com/qiao-tx/qiao/internal/child"
-	"github.com/qiao-tx/qiao/internal/netdelay"
 )
 
 type benchAppFlags struct {
@@ -196,7 +195,7 @@ func (f *benchAppFlags) run(cmd *cobra.Command) (err error) {
 		f.client.Addresses = []string{coordinator.Address}
 	}
 	if f.delay > 0 {
-		f.options.Network = netdelay.New(f.delay)
+		f.options.Network = appbench.NewNetwork(f.delay)
 		defer f.options.Network.Close()
 		for i, address := range f.client.Addresses {
 			if f.client.Addresses[i], err = f.options.Network.Proxy("tcp", address); err != nil {

@@ -23,7 +23,6 @@ import (
 
 	"github.com/qiao-tx/qiao/cmd/qiao/appbench"
 	"github.com/qiao-tx/qiao/internal/child"
-	"github.com/qiao-tx/qiao/internal/netdelay"
 	"github.com/qiao-tx/qiao/internal/testing/javapeer"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
@@ -49,9 +48,9 @@ func BenchmarkOrders(b *testing.B) {
 			"logging.level.io.seata.core.rpc.netty": "INFO", "logging.level.org.apache.seata.core.rpc.netty": "INFO",
 		},
 	}).Address()
-	var network *netdelay.Network
+	var network *appbench.Network
 	if *delay > 0 {
-		network = netdelay.New(*delay)
+		network = appbench.NewNetwork(*delay)
 		defer network.Close()
 		for _, address := range []*string{&ours, &theirs} {
 			*address, err = network.Proxy("tcp", *address)

@@ -8,8 +8,6 @@ import (
 
 	"github.com/go-sql-driver/mysql"
 	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/qiao-tx/qiao/internal/netdelay"
 )
 
 // errInvalidURL replaces the parser's error, which would quote the password.
@@ -31,7 +29,7 @@ func (s Server) dsnOf(name string) (string, error) {
 }
 
 // behind returns a DSN that reaches the same server through a network.
-func (s Server) behind(n *netdelay.Network) (string, error) {
+func (s Server) behind(n *Network) (string, error) {
 	switch {
 	case n == nil, s.Driver == "sqlite":
 		return s.DSN, nil

@@ -13,8 +13,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/qiao-tx/qiao/internal/netdelay"
 )
 
 // Options say what to measure.
@@ -24,7 +22,7 @@ type Options struct {
 	Modes     []Mode
 	// Network, if set, lies between the service and its databases, and counts round trips. The modes must reach their
 	// coordinator through it too.
-	Network *netdelay.Network
+	Network *Network
 	// Each measurement runs for Warmup, and is then timed for Duration.
 	Warmup, Duration time.Duration
 	// MinOrders is how many orders run even if the time is over.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/netdelay"
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
@@ -54,7 +53,7 @@ func (o Options) countTrips(ctx context.Context, m Mode, placeNext func(context.
 // rowHold notes the count of round trips at an order's first UPDATE, and after the local commit that follows. It is nil
 // for orders that are not counted.
 type rowHold struct {
-	network     *netdelay.Network
+	network     *Network
 	locked      bool
 	from, until int
 }

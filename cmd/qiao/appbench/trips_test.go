@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/internal/netdelay"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/servertest"
 )
@@ -46,7 +45,7 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 				database.start = testenv.OwnMySQLServers()[1].Database
 			}
 			o := tenOrders(t, Server{database.driver, database.start(t)}, "hot-counter")
-			o.Workloads, o.Network = append(o.Workloads, typedSale()), netdelay.New(0)
+			o.Workloads, o.Network = append(o.Workloads, typedSale()), NewNetwork(0)
 			defer o.Network.Close()
 			coordinator, err := o.Network.Proxy("tcp", servertest.Start(t))
 			require.NoError(t, err)
@@ -73,7 +72,7 @@ func TestAnInterruptDropsTheDelay(t *testing.T) {
 		t.Cleanup(interrupt)
 		var progress strings.Builder
 		o := tenOrders(t, Server{"sqlite", t.TempDir()}, "flash-sale")
-		o.Network, o.Progress = netdelay.New(time.Second), &progress
+		o.Network, o.Progress = NewNetwork(time.Second), &progress
 		t.Cleanup(func() { o.Network.Close() })
 		place := func(context.Context, Order) error {
 			if left--; left == 0 {

@@ -26,7 +26,7 @@ differences:
     corrects: upserts of unrelated rows deadlocked on gap locks; to avoid these takes another read
 
 shared:
-  internal/claim: internal/claim
+  internal/claim: client/internal/claim
   internal/exactjson: internal/exactjson
   internal/inflight: internal/inflight
 

@@ -10,7 +10,7 @@ differences:
     corrects: an UPDATE missed a named row whose undecided change was then undone; to check that takes another read
 
 shared:
-  internal/claim: internal/claim
+  internal/claim: client/internal/claim
   internal/exactjson: internal/exactjson
   internal/hazard: internal/hazard
   internal/inflight: internal/inflight

@@ -1,6 +1,4 @@
-// Package netdelay puts a simulated network between one client and its servers. Proxies on the loopback add a delay to
-// each round trip, and count the round trips that follow one another.
-package netdelay
+package appbench
 
 import (
 	"bytes"
@@ -11,7 +9,8 @@ import (
 	"time"
 )
 
-// Network is a set of proxies with one delay and one count.
+// Network is a simulated network between one client and its servers. Proxies on the loopback add a delay to each round
+// trip, and count the round trips that follow one another.
 type Network struct {
 	// afterClose is context.AfterFunc for the context that close ends.
 	afterClose func(func()) (stop func() bool)
@@ -23,8 +22,8 @@ type Network struct {
 	trips int
 }
 
-// New returns a network that adds delay to each round trip.
-func New(delay time.Duration) *Network {
+// NewNetwork returns a network that adds delay to each round trip.
+func NewNetwork(delay time.Duration) *Network {
 	open, cancel := context.WithCancel(context.Background())
 	n := &Network{close: cancel, afterClose: func(f func()) func() bool { return context.AfterFunc(open, f) }}
 	n.SetDelay(delay)

@@ -1,4 +1,4 @@
-package netdelay
+package appbench
 
 import (
 	"io"
@@ -32,7 +32,7 @@ func send(t *testing.T, from, to net.Conn) {
 }
 
 func TestOnlyConsecutiveRoundTripsAddUp(t *testing.T) {
-	n := New(time.Millisecond)
+	n := NewNetwork(time.Millisecond)
 	defer n.Close()
 	toA, a := connect(t, n)
 	toB, b := connect(t, n)
@@ -54,7 +54,7 @@ func TestOnlyConsecutiveRoundTripsAddUp(t *testing.T) {
 
 func TestALastAnswerArrivesAfterTheDelay(t *testing.T) {
 	const delay = 20 * time.Millisecond
-	n := New(delay)
+	n := NewNetwork(delay)
 	defer n.Close()
 	client, server := connect(t, n)
 	sent := time.Now()
