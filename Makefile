@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -33,8 +33,10 @@ PLATFORMS ?=
 # The Go version of releases, whichever is installed: its standard library is a part of the programs, and has no known
 # vulnerability. make vulns reads this line.
 RELEASED_WITH := go1.26.10
+# make changed BASE=HEAD~3, make changed CHANGED=-near
 # make flaky BASE=HEAD~3, make flaky PACKAGES=./saga FLAKY='-run TestTimers -count 50', make flaky PACKAGES=./... (for a day)
 BASE ?=
+CHANGED ?=
 PACKAGES ?=
 FLAKY ?=
 
@@ -65,6 +67,9 @@ shops: ## the shop in every mix of transport, mode and languages (needs Maven)
 retries: ## the shop behind an nginx that repeats calls, with lost replies and kills: checked, unchecked and without faults (needs nginx and MariaDB)
 	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 2000 -modes at,tcc
 	go test -count=1 -timeout 60m -v ./samples/shop -run BehindNginx -orders 1000 -modes xa
+
+changed: ## lint and all tests of what the difference from BASE can affect; CHANGED=-dry-run lists that, CHANGED=-near stops after the nearest packages
+	@script/test changed $(if $(BASE),-base '$(BASE)') $(CHANGED)
 
 test: ## the tests that need Go alone
 	@script/test test

@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,19 +21,20 @@ func lint(ctx context.Context, r *report, _ []string) error {
 	if err != nil {
 		return err
 	}
-	check(ctx, r, modules)
-	tests{module: ".", packages: []string{"./script/tidy"}}.run(ctx, r)
+	check(ctx, r, byModule(r, modules, []string{"./..."}))
+	tests{module: ".", packages: []string{"./" + tidyDir}}.run(ctx, r)
 	return nil
 }
 
-// check runs the checks of the source, those of one module after the other. They all go without the race detector, so that
-// they share their analysis of the libraries, and use what make test has compiled.
-func check(ctx context.Context, r *report, modules []string) {
+// check runs gofmt on the tree, and the other checks on the packages of one module after the other. They all go without the
+// race detector, so that they share their analysis of the libraries, and use what make test has compiled.
+func check(ctx context.Context, r *report, patterns map[string][]string) {
 	r.step("gofmt", func() (string, error) { return unformatted(ctx) })
-	for _, m := range modules {
+	for _, m := range slices.Sorted(maps.Keys(patterns)) {
 		r.commandStep(ctx, "go.mod is tidy ("+m+")", "go", "-C", m, "mod", "tidy", "-diff")
-		r.commandStep(ctx, "vet ("+m+")", "go", "-C", m, "vet", "./...")
-		r.commandStep(ctx, "staticcheck ("+m+")", "env", "GOGC=400", "GOMEMLIMIT=4GiB", "go", "-C", m, "run", staticcheck, "./...")
+		r.commandStep(ctx, "vet ("+m+")", append([]string{"go", "-C", m, "vet"}, patterns[m]...)...)
+		r.commandStep(ctx, "staticcheck ("+m+")",
+			append([]string{"env", "GOGC=400", "GOMEMLIMIT=4GiB", "go", "-C", m, "run", staticcheck}, patterns[m]...)...)
 	}
 }
 

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -71,19 +70,10 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err er
 	if err != nil {
 		return nil, err
 	}
-	byModule := map[string][]string{}
-	for _, dir := range dirs {
-		if isOfNeighbours(path.Clean(dir)) {
-			r.notRun("NOT RUN: the tests in " + dir + ": make neighbours runs them")
-			continue
-		}
-		for m, pattern := range patternsOf(modules, dir) {
-			byModule[m] = append(byModule[m], pattern)
-		}
-	}
+	patterns := byModule(r, modules, dirs)
 	race := raceDetector(r)
-	for _, m := range slices.Sorted(maps.Keys(byModule)) {
-		packages, err := list(ctx, append([]string{"-C", m}, byModule[m]...)...)
+	for _, m := range slices.Sorted(maps.Keys(patterns)) {
+		packages, err := list(ctx, append([]string{"-C", m}, patterns[m]...)...)
 		if err != nil {
 			return nil, err
 		}
@@ -96,6 +86,21 @@ func testsIn(ctx context.Context, r *report, dirs []string) (all []tests, err er
 		all = append(all, tests{module: m, packages: longestFirst(with), flags: testenv.RaceFlags(m, race)})
 	}
 	return slices.DeleteFunc(all, func(t tests) bool { return len(t.packages) == 0 }), nil
+}
+
+// byModule returns what go is to be given in each module for the directories. It reports those that it leaves out.
+func byModule(r *report, modules, dirs []string) map[string][]string {
+	patterns := map[string][]string{}
+	for _, dir := range dirs {
+		if isOfNeighbours(path.Clean(dir)) {
+			r.notRun("NOT RUN: the tests in " + dir + ": make neighbours runs them")
+			continue
+		}
+		for m, pattern := range patternsOf(modules, dir) {
+			patterns[m] = append(patterns[m], pattern)
+		}
+	}
+	return patterns
 }
 
 // patternsOf returns what go test is to be given in each module for a directory, which may end with /... as its patterns do.
@@ -117,19 +122,11 @@ func patternsOf(modules []string, dir string) map[string]string {
 
 // changed returns the directories of packages in which a file differs from the revision's.
 func changed(ctx context.Context, base string) (dirs []string, err error) {
-	fork, err := git(ctx, "merge-base", base, "HEAD")
+	files, err := changedFiles(ctx, base)
 	if err != nil {
 		return nil, err
 	}
-	differ, err := git(ctx, "diff", "--name-only", strings.TrimSpace(fork))
-	if err != nil {
-		return nil, err
-	}
-	added, err := git(ctx, "ls-files", "--others", "--exclude-standard")
-	if err != nil {
-		return nil, err
-	}
-	for _, file := range strings.Fields(differ + added) {
+	for _, file := range files {
 		if dir := packageOf(file); dir != "" && !slices.Contains(dirs, dir) {
 			dirs = append(dirs, dir)
 		}
@@ -140,21 +137,12 @@ func changed(ctx context.Context, base string) (dirs []string, err error) {
 	return dirs, nil
 }
 
-func git(ctx context.Context, args ...string) (string, error) {
-	text, err := exec.CommandContext(ctx, "git", args...).Output()
-	var ended *exec.ExitError
-	if errors.As(err, &ended) {
-		err = fmt.Errorf("git %s: %w\n%s", strings.Join(args, " "), err, ended.Stderr)
-	}
-	return string(text), err
-}
-
 // packageOf is the directory of the package whose tests read the file: its own, or the
 // nearest above it that has tests. It is empty when there is none.
 func packageOf(file string) string {
 	for dir := path.Dir(file); dir != "."; dir = path.Dir(dir) {
 		tests, _ := filepath.Glob(filepath.Join(dir, "*_test.go")) // the pattern is well formed
-		if len(tests) > 0 && !slices.Contains(strings.Split(dir, "/"), "testdata") {
+		if len(tests) > 0 && !isFixture(dir) {
 			return dir
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 const usage = `Run this at the root of the tree: suites VERB
 
+  changed      the checks and tests, also with real servers, of what a diff can affect
   test         the tests that need Go alone
   integration  the checks, and all tests of all modules, with real servers and, for the core, the race detector
   race         the tests of all concurrent packages, with the race detector
@@ -34,7 +35,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	verbs := map[string]func(context.Context, *report, []string) error{
-		"test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testAgain,
+		"changed": testChanged, "test": testUnit, "integration": testAll, "race": testRaces, "fetch": fetch, "lint": lint, "flaky": testAgain,
 	}
 	switch {
 	case len(args) > 0 && args[0] == burnVerb:

@@ -178,6 +178,20 @@ func (r *report) notRun(line string) {
 	r.left = append(r.left, line)
 }
 
+// notRunOf is notRun for a list of names, which replaces the %s. It notes nothing for an empty list.
+func (r *report) notRunOf(format string, names []string) {
+	if len(names) > 0 {
+		r.notRun(fmt.Sprintf(format, strings.Join(names, ", ")))
+	}
+}
+
+// hasFailed reports whether anything has failed so far.
+func (r *report) hasFailed() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.failed > 0
+}
+
 // close prints the summary. Its error tells whether all that ran is well; err is what kept
 // the run from its end.
 func (r *report) close(err error) error {

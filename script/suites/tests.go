@@ -11,6 +11,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,7 +64,7 @@ func testAll(ctx context.Context, r *report, _ []string) error {
 	}
 	var running sync.WaitGroup
 	defer running.Wait()
-	running.Go(func() { check(ctx, r, modules) })
+	running.Go(func() { check(ctx, r, byModule(r, modules, []string{"./..."})) })
 	environment, err := prepare(ctx, r, startServers)
 	if err != nil {
 		return err
@@ -221,7 +222,7 @@ func list(ctx context.Context, args ...string) (packages []string, err error) {
 
 func longestFirst(packages []string) []string {
 	rank := func(p string) int {
-		if i := slices.Index(longest, strings.TrimPrefix(p, ours+"/")); i >= 0 {
+		if i := slices.Index(longest, path.Clean(shortName(p))); i >= 0 {
 			return i
 		}
 		return len(longest)

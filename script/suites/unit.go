@@ -47,6 +47,6 @@ func testUnit(ctx context.Context, r *report, _ []string) error {
 // testRoot runs a package for each processor and some extra ones at once, since tests mostly wait.
 func testRoot(ctx context.Context, r *report, t tests, extra int) {
 	t.packages = longestFirst(t.packages)
-	t.speed = []string{"-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+extra)}
+	t.speed = append(t.speed, "-vet=off", fmt.Sprint("-timeout=", longestRun), fmt.Sprint("-p=", runtime.NumCPU()+extra))
 	t.run(ctx, r)
 }

@@ -1,0 +1,129 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os/exec"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// testChanged is make changed. The nearest packages go first, because most mistakes show there, and a change of a package that
+// many import makes the others take much longer.
+func testChanged(ctx context.Context, r *report, args []string) error {
+	flags := flag.NewFlagSet("changed", flag.ContinueOnError)
+	base := flags.String("base", "main", "the `revision` with which the files here are compared")
+	near := flags.Bool("near", false, "test only the changed packages, and their importers in the same top-level directory")
+	dryRun := flags.Bool("dry-run", false, "only print what would run")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	if flags.NArg() > 0 {
+		return fmt.Errorf("want only flags, got %q", flags.Args())
+	}
+	files, err := changedFiles(ctx, *base)
+	if err != nil {
+		return err
+	}
+	if len(files) == 0 {
+		return fmt.Errorf("no file differs from %s: name another revision (make changed BASE=HEAD~1)", *base)
+	}
+	modules, err := findModules()
+	if err != nil {
+		return err
+	}
+	packages, err := readDependencies()
+	if err != nil {
+		return err
+	}
+	s := selectAffected(packages, files)
+	fmt.Print(s)
+	s.reportGaps(r)
+	if *dryRun {
+		r.notRun("NOT RUN: all checks and tests, because of -dry-run")
+		return nil
+	}
+
+	var checks sync.WaitGroup
+	defer checks.Wait()
+	checks.Go(func() { check(ctx, r, byModule(r, modules, s.lint.sorted())) })
+	environment, err := prepare(ctx, r, startServers)
+	if err != nil {
+		return err
+	}
+	testDirs(ctx, r, modules, s.near.sorted(), tests{environment: environment})
+	for _, dir := range slices.Sorted(maps.Keys(s.pageTests)) {
+		only := "-run=^(" + strings.Join(s.pageTests[dir], "|") + ")$"
+		testDirs(ctx, r, modules, []string{dir}, tests{environment: environment, speed: []string{only}})
+	}
+	checks.Wait()
+	rest := slices.Concat(s.dependent.sorted(), s.unknown.sorted())
+	switch {
+	case *near:
+		r.notRunOf("NOT RUN: the other tests of %s, because of -near", rest)
+	case r.hasFailed():
+		r.notRunOf("NOT RUN: the other tests of %s, because of the failures above", rest)
+	default:
+		testDirs(ctx, r, modules, s.dependent.sorted(), tests{environment: environment})
+		testDirs(ctx, r, modules, s.unknown.sorted(), tests{environment: withoutIntegration(environment)})
+	}
+	return nil
+}
+
+// reportGaps puts into the summary what a run that passes has not shown.
+func (s selection) reportGaps(r *report) {
+	r.notRun("NOT RUN: the race detector: make integration runs it")
+	r.notRunOf("NOT RUN: the integration tests of %s, which may read or build any file: make integration runs them", s.unknown.sorted())
+	r.notRunOf("NOT RUN: the tests of %s, except those in a file that names a changed page", slices.Sorted(maps.Keys(s.pageTests)))
+	r.notRunOf("NOT CHECKED: %s: no test is known to read that, so try the change by hand", s.unmapped.sorted())
+}
+
+// testDirs runs the tests of packages, one module after the other.
+func testDirs(ctx context.Context, r *report, modules, dirs []string, t tests) {
+	patterns := byModule(r, modules, dirs)
+	for _, m := range slices.Sorted(maps.Keys(patterns)) {
+		t.module = m
+		t.packages = patterns[m]
+		testRoot(ctx, r, t, 2)
+	}
+}
+
+func withoutIntegration(environment []string) []string {
+	environment = slices.DeleteFunc(slices.Clone(environment), func(variable string) bool { return variable == integration })
+	return append(environment, testenv.IntegrationVariable+"=")
+}
+
+// changedFiles returns the files that differ from the point where HEAD left a revision, committed or not, and the untracked ones.
+// A file that has moved counts under both names.
+func changedFiles(ctx context.Context, base string) ([]string, error) {
+	fork, err := git(ctx, "merge-base", base, "HEAD")
+	if err != nil {
+		return nil, err
+	}
+	differ, err := git(ctx, "diff", "-z", "--name-only", "--no-renames", strings.TrimSpace(fork), "--")
+	if err != nil {
+		return nil, err
+	}
+	added, err := git(ctx, "ls-files", "-z", "--others", "--exclude-standard")
+	if err != nil {
+		return nil, err
+	}
+	return strings.FieldsFunc(differ+added, func(c rune) bool { return c == 0 }), nil
+}
+
+func git(ctx context.Context, args ...string) (string, error) {
+	text, err := exec.CommandContext(ctx, "git", args...).Output()
+	var ended *exec.ExitError
+	if errors.As(err, &ended) {
+		err = fmt.Errorf("git %s: %w\n%s", strings.Join(args, " "), err, ended.Stderr)
+	}
+	return string(text), err
+}
