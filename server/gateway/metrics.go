@@ -141,7 +141,7 @@ func metrics() []metric {
 	}
 }
 
-var beginSeconds = prometheus.NewDesc("qiao_begin_seconds", "Time to begin a transaction, which waits for the store, but for the embedded log only while that is slow.", nil, nil)
+var beginSeconds = prometheus.NewDesc("qiao_begin_seconds", "Time to begin a transaction. A begin waits for a database or Redis to store it. It waits for the embedded log only when that log is slow.", nil, nil)
 
 // beginTimes is the one histogram.
 func (s *snapshot) beginTimes() prometheus.Metric {
