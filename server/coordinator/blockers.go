@@ -39,7 +39,8 @@ func (b blockers) refused(held *storage.LockHeld, now int64) {
 	// Busy rows have many holders, each for a moment. Whoever is met in more than one of maxBlockers refusals
 	// stays (Misra and Gries, Finding repeated elements, 1982).
 	for x, one := range b {
-		if one.Refused--; one.Refused == 0 {
+		one.Refused--
+		if one.Refused == 0 {
 			delete(b, x)
 		} else {
 			b[x] = one

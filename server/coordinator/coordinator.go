@@ -13,7 +13,6 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/hazards"
-	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -192,9 +191,7 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.due.init()
 	c.dirty.init(c.cfg.Clock())
 	c.waits.resources = make(map[string]*wait)
-	c.locks.queue, c.locks.blockers = lockqueue.New(), make(blockers)
-	c.locks.queue.OnRemove = c.locks.fast.dequeued
-	c.locks.refusals, c.locks.rollbacks = make(map[string]refusal), make(map[string]int64)
+	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)
 	return c, nil
 }

@@ -2,13 +2,12 @@ package coordinator
 
 import (
 	"context"
-	"fmt"
 	"maps"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
-	"github.com/qiao-tx/qiao/server/deadlock"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -105,17 +104,13 @@ func (q *decisionQuery) reasonToYield(held *storage.LockHeld) string {
 	if !q.waits() || q.XID == "" {
 		return ""
 	}
-	l, now := &q.c.locks, q.c.nowMillis()
+	l := &q.c.locks
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, w := range l.queue.Dependents(q.XID) { // the graph lacks those that stand behind others in the queue
-		if w.XID == held.Holder.XID || w.Place == nil && now > (w.Since+w.Until)/2 {
-			return fmt.Sprintf("%s waits for a row of %s meanwhile", w.XID, q.XID)
+	for _, e := range l.queue.Step(lockqueue.AwaitDecision{XID: q.XID, Held: held, Now: q.c.nowMillis()}) {
+		if e.Action == lockqueue.Yield {
+			return e.Reason
 		}
-	}
-	wait := deadlock.Wait{Waiter: q.XID, Holder: held.Holder.XID, Row: "the decision on " + rowText(held.Key), Key: string(held.Key), Optional: true}
-	if cycle := l.graph.Add(wait, now, now+lockRetryWindow.Milliseconds()); cycle != nil {
-		return fmt.Sprintf("%s waits for a row of %s meanwhile", cycle[len(cycle)-1].Waiter, q.XID)
 	}
 	return ""
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -120,7 +121,7 @@ func TestAWaitForDecisionsYields(t *testing.T) {
 		},
 		"to one like itself": func(b *bench, holder string) {
 			require.NotEmpty(b.t, b.checkDecided(holder, "t:2", ext.CheckDecided{Cursor: sequenceMask}).Deadlock)
-			elapse(lockRetryWindow)
+			elapse(lockqueue.RetryWindow)
 			require.Empty(b.t, b.checkDecided(holder, "t:2", ext.CheckDecided{Cursor: sequenceMask}).Deadlock)
 		},
 		"to a stranger whose time runs out": func(b *bench, _ string) {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
-	"github.com/qiao-tx/qiao/server/deadlock"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -68,42 +67,11 @@ func (w *waits) list() (away []operator.Away, xids []string) {
 	return away, slices.Compact(xids)
 }
 
-// maxQueued caps the requests that withQueue adds: a queue at one row may be thousands long.
-const maxQueued = 1000
-
-// withQueue adds those who stand behind the waits that met a lock. The graph does not know them: they have not been tried.
-func (w *lockWaits) withQueue(met []deadlock.Wait) []deadlock.Wait {
-	type place struct{ xid, row string }
-	listed := make(map[place]bool)
-	for _, one := range met {
-		listed[place{one.Waiter, one.Key}] = true
-	}
-	all, rows := met, make(map[string]bool)
-	for _, one := range met {
-		if rows[one.Key] {
-			continue
-		}
-		rows[one.Key] = true
-		for _, r := range w.queue.Behind(storage.RowKey(one.Key)) {
-			at := place{r.XID, one.Key}
-			if r.XID == "" || r.XID == one.Holder || listed[at] {
-				continue
-			}
-			if len(all) == len(met)+maxQueued {
-				return all
-			}
-			listed[at] = true
-			all = append(all, deadlock.Wait{Waiter: r.XID, Holder: one.Holder, Key: one.Key, Since: r.Since})
-		}
-	}
-	return all
-}
-
-func (w *lockWaits) list(now int64) (waits []operator.Wait, met []Blocker) {
-	w.mu.Lock()
-	all := w.withQueue(w.graph.Waits(now))
-	met = w.blockers.list(now)
-	w.mu.Unlock()
+func (l *lockWaits) list(now int64) (waits []operator.Wait, met []Blocker) {
+	l.mu.Lock()
+	all := l.queue.Waits(now)
+	met = l.blockers.list(now)
+	l.mu.Unlock()
 	for _, one := range all {
 		resource, table, key := storage.RowKey(one.Key).Split()
 		waits = append(waits, operator.Wait{

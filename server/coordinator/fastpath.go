@@ -95,13 +95,14 @@ func (f *fastPath) add(r *lockRequest) bool {
 			}
 			return use
 		}).owner
-		reserved := r.Holder == "" && owner != nil && owner.XID == r.XID && owner.fast == fastGranted
+		reserved := r.Kind != lockqueue.Reservation && owner != nil && owner.XID == r.XID && owner.fast == fastGranted
 		if owner != r && !reserved {
 			f.disown(r, r.Rows[:i])
 			return false
 		}
 	}
-	r.fast, r.queued = fastTrying, true
+	r.fast = fastTrying
+	r.queued = true
 	s.entries[r.XID] = append(s.entries[r.XID], r)
 	return true
 }
@@ -117,12 +118,13 @@ func (f *fastPath) disown(r *lockRequest, rows []storage.RowKey) {
 	}
 }
 
-// grant makes r a reservation, unless it was released meanwhile. It reports false if r is in the queue.
-func (f *fastPath) grant(r *lockRequest, until int64) bool {
+// grant gives r its rows, unless it was released meanwhile. It reports false if r is in the queue.
+func (f *fastPath) grant(r *lockRequest, leaseEnd int64) bool {
 	s := lockShard(&f.transactions, r.XID)
 	defer s.mu.Unlock()
 	if r.fast == fastTrying {
-		r.fast, r.Until = fastGranted, until
+		r.fast = fastGranted
+		r.LeaseEnd = leaseEnd
 	}
 	return r.fast != notFast
 }
@@ -165,31 +167,31 @@ func (f *fastPath) removeFrom(s *fastShard[[]*lockRequest], x string, requests [
 	return true
 }
 
-// promote moves r to the queue if it is on the fast path, and returns the state that it had. The lock is held.
-func (w *lockWaits) promote(r *lockRequest) fastState {
-	s := lockShard(&w.fast.transactions, r.XID)
+// promote moves r to the queue if it is on the fast path, and returns the state that it had. The mutex is locked.
+func (l *lockWaits) promote(r *lockRequest) fastState {
+	s := lockShard(&l.fast.transactions, r.XID)
 	was := r.fast
 	if was == notFast || was == fastRemoved {
 		s.mu.Unlock()
 		return was
 	}
 	for _, row := range r.Rows {
-		w.fast.countQueued(row, 1)
+		l.fast.countQueued(row, 1)
 	}
-	w.fast.removeFrom(s, r.XID, s.entries[r.XID], r.is)
-	r.fast, r.Try = notFast, r.takeTurn
-	w.queue.Adopt(&r.Waiter, was == fastGranted)
-	w.some.Add(1) // before a release can miss it in the shard
+	l.fast.removeFrom(s, r.XID, s.entries[r.XID], r.is)
+	r.fast = notFast
+	l.queue.Step(lockqueue.Adopt{Waiter: &r.Waiter, Granted: was == fastGranted})
+	l.some.Add(1) // before a release can miss it in the shard
 	s.mu.Unlock()
-	w.promoteOwners(r.Rows, 0) // the reservations that it relied on
+	l.promoteOwners(r.Rows, 0) // the reservations that it relied on
 	return was
 }
 
-// promoteOwners moves the requests for some rows to the queue, which is about to get n more for them. The lock is held.
-func (w *lockWaits) promoteOwners(rows []storage.RowKey, n int) {
+// promoteOwners moves the requests for some rows to the queue, which is about to get n more for them. The mutex is locked.
+func (l *lockWaits) promoteOwners(rows []storage.RowKey, n int) {
 	for _, row := range rows {
-		if owner := w.fast.countQueued(row, n); owner != nil {
-			w.promote(owner)
+		if owner := l.fast.countQueued(row, n); owner != nil {
+			l.promote(owner)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
 // requireNoRequests checks that neither the queue nor the fast path has kept anything.
@@ -34,7 +35,7 @@ func TestAnUncontendedReservationStaysOutOfTheQueue(t *testing.T) {
 		"connection":   func(b *bench, _ string) { b.release("", protocol.ReleaseConnection) },
 		"commit":       func(b *bench, x string) { b.ask(ours, commitOf(x)) },
 		"rollback":     func(b *bench, x string) { b.ask(ours, rollbackOf(x)) },
-		"lease":        func(*bench, string) { elapse(reservationLease + time.Second) },
+		"lease":        func(*bench, string) { elapse(lockqueue.ReservationLease + time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, Config{}, func(t *testing.T, b *bench) {
@@ -108,7 +109,15 @@ func TestConcurrentReservationsExcludeEachOther(t *testing.T) {
 			})
 		}
 		writers.Wait()
-		require.Less(t, time.Since(began), reservationLease, "a release was missed") // in the bubble's time
+		require.Less(t, time.Since(began), lockqueue.ReservationLease, "a release was missed") // in the bubble's time
 		b.requireNoRequests()
 	})
+}
+
+// Every transaction steps the queue when it is decided.
+func TestAnUncontendedDecisionAllocatesNothingInTheQueue(t *testing.T) {
+	var l lockWaits
+	l.init(nil)
+	x := t.Name()
+	require.Zero(t, testing.AllocsPerRun(10, func() { l.step(lockqueue.Decided{XID: x, Status: protocol.StatusCommitted}) }))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -225,7 +226,6 @@ type registration struct {
 	m     *protocol.BranchRegister
 	event txn.Register
 	qiao  bool
-	reply Replier
 }
 
 func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext.Register, reply Replier) {
@@ -234,8 +234,8 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext
 		more.Shared, more.Groups = pieces, ""
 	}
 	r := &registration{
-		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait),
-		m:           m, qiao: from.Qiao, reply: reply,
+		lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait, reply),
+		m:           m, qiao: from.Qiao,
 		event: txn.Register{
 			Type: m.Type, ResourceID: m.ResourceID, ClientID: from.ClientID,
 			LockKey: key, ApplicationData: m.ApplicationData, RequestKey: more.RequestKey,
@@ -298,7 +298,7 @@ func lockHeld(err error) *storage.LockHeld {
 
 func (r *registration) refuse(held *storage.LockHeld, deadlock string) {
 	r.c.stats.conflicts.Add(1)
-	if !r.Polls { // else it asks again, and keeps the rows in its database
+	if !r.Kind.Polls() { // else it asks again, and keeps the rows in its database
 		r.endReservations()
 	}
 	r.reply(&protocol.BranchRegisterResult{TxResult: r.conflict(held, deadlock)}, holder(r.qiao, held, deadlock))
@@ -351,16 +351,15 @@ func (c *Coordinator) globalStatus(ctx context.Context, qiao bool, m *protocol.G
 // lockQuestion asks whether rows can be locked, until it is answered.
 type lockQuestion struct {
 	lockRequest
-	qiao  bool
-	reply Replier
+	qiao bool
 }
 
 func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more ext.CheckRows, reply Replier) {
 	key, pieces := withBinaryKeys(from, m.LockKey)
-	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait), qiao: from.Qiao, reply: reply}
+	q := &lockQuestion{lockRequest: c.lockRequest(from, m.XID, m.ResourceID, key, m.ApplicationData, more.Wait, reply), qiao: from.Qiao}
 	q.asker = q
 	q.share(c.sharing(key, pieces, ""))
-	q.start(q.Yields && c.locks.reserving())
+	q.start(q.Kind == lockqueue.YieldingPoller && c.locks.reserving())
 }
 
 func (q *lockQuestion) try() {
@@ -373,21 +372,19 @@ func (q *lockQuestion) try() {
 		return
 	}
 	// A caller that has waited runs its statement again, and others wait until it registers its branch.
-	keepsTurn := err == nil && q.queued && q.XID != "" && (!q.Polls || q.readsHotRow())
-	if keepsTurn && !q.grant(lockRetryWindow) {
+	if err == nil && q.queued && q.XID != "" && (!q.Kind.Polls() || q.readsHotRow()) {
+		q.grant()
 		return
 	}
 	q.reply(&protocol.GlobalLockQueryResult{
 		TxResult: q.c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed), Lockable: err == nil,
 	}, q.c.failure(q.qiao, err))
-	if !keepsTurn {
-		q.leave()
-	}
+	q.leave()
 }
 
 func (q *lockQuestion) refuse(held *storage.LockHeld, deadlock string) {
 	result := protocol.OK()
-	if q.obstructs(held) {
+	if q.Obstructs(held) {
 		result.Exception = protocol.ExceptionLockKeyConflictFailFast
 	}
 	q.reply(&protocol.GlobalLockQueryResult{TxResult: result, Lockable: false}, holder(q.qiao, held, deadlock))
@@ -436,10 +433,10 @@ func (r *registration) conflict(held *storage.LockHeld, deadlock string) protoco
 		return protocol.Failure(protocol.ExceptionLockKeyConflictFailFast, deadlock)
 	}
 	code := protocol.ExceptionLockKeyConflict
-	if r.obstructs(held) {
+	if r.Obstructs(held) {
 		code = protocol.ExceptionLockKeyConflictFailFast
 	}
-	return protocol.Failure(code, fmt.Sprintf("global lock acquire failed, xid = %s: %s", r.XID, conflictText(held)))
+	return protocol.Failure(code, fmt.Sprintf("global lock acquire failed, xid = %s: %s", r.XID, lockqueue.ConflictText(held)))
 }
 
 func holder(qiao bool, held *storage.LockHeld, deadlock string) map[string]string {

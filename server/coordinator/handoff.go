@@ -1,8 +1,7 @@
 package coordinator
 
 import (
-	"time"
-
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -19,7 +18,8 @@ func (l *lane) handsOff() bool {
 
 // submitCommit submits such a Batch. The lane may have moved on by the time that Submit returns.
 func (l *lane) submitCommit() error {
-	locks, x := &l.c.locks, l.xid
+	locks := &l.c.locks
+	x := l.xid
 	locks.committing.Store(x, nil)
 	err := l.c.cfg.Store.Submit(l.run.folded.batch, func(err error) {
 		locks.committing.Delete(x)
@@ -29,33 +29,25 @@ func (l *lane) submitCommit() error {
 		locks.committing.Delete(x)
 		return err
 	}
-	locks.mu.Lock()
-	next := locks.queue.Released(x)
-	locks.unlock()
-	try(next)
+	locks.step(lockqueue.Committing{XID: x})
 	return nil
 }
 
 // releasing reports whether a row will be free once the commit of its holder is written.
-func (w *lockWaits) releasing(held *storage.LockHeld) bool {
-	_, is := w.committing.Load(held.Holder.XID)
+func (l *lockWaits) releasing(held *storage.LockHeld) bool {
+	_, is := l.committing.Load(held.Holder.XID)
 	return is && !held.Holder.Shared
 }
 
-// handoffGrace covers a commit that is written between a request's look at the store and the handling of its conflict.
-const handoffGrace = 20 * time.Millisecond
-
-// awaitsHandoff reports whether a request has its turn at a row whose holder may be committing, and then extends its
-// wait: it must not lose that turn because the sync is slow. The lock is held.
-func (r *lockRequest) awaitsHandoff(held *storage.LockHeld, now int64) bool {
-	if r.c.queue == nil || r.Holder != "" || r.Polls || r.Removed() || txn.RollingBack(held.Holder.Status) {
-		return false
+// prepareHandoff returns what the queue must know of the commit of a lock's holder, and shows it the row's grant if that
+// is on the fast path. The mutex is locked.
+func (r *lockRequest) prepareHandoff(held *storage.LockHeld) lockqueue.Handoff {
+	if r.c.queue == nil || !r.MayAwaitHandoff(held) {
+		return lockqueue.NoHandoff
 	}
-	l, row := &r.c.locks, []storage.RowKey{held.Key}
-	l.promoteOwners(row, 0)
-	if !l.queue.Covers(r.XID, row) || r.graced && !l.releasing(held) {
-		return false
+	r.c.locks.promoteOwners([]storage.RowKey{held.Key}, 0)
+	if r.c.locks.releasing(held) {
+		return lockqueue.HandoffPending
 	}
-	r.graced, r.Until = true, max(r.Until, now+handoffGrace.Milliseconds())
-	return true
+	return lockqueue.HandoffPossible
 }

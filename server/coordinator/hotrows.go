@@ -33,10 +33,12 @@ func (h *hotRows) advance(now int64) {
 	if period == h.period && h.current != nil {
 		return
 	}
-	if h.previous = nil; period == h.period+1 {
+	h.previous = nil
+	if period == h.period+1 {
 		h.previous = h.current
 	}
-	h.period, h.current = period, make(map[storage.RowKey]*contention)
+	h.period = period
+	h.current = make(map[storage.RowKey]*contention)
 }
 
 // add counts a request that has waited since a moment, or, with 0, was refused at once.
@@ -45,7 +47,8 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	one := h.current[row]
 	if one == nil && len(h.current) == maxHotRows {
 		for row, other := range h.current {
-			if other.weight--; other.weight == 0 {
+			other.weight--
+			if other.weight == 0 {
 				delete(h.current, row)
 			}
 		}
@@ -62,10 +65,10 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	}
 }
 
-func (w *lockWaits) hotRows(now int64) (rows []operator.HotRow) {
-	w.mu.Lock()
-	w.hot.advance(now)
-	for _, period := range []map[storage.RowKey]*contention{w.hot.previous, w.hot.current} {
+func (l *lockWaits) hotRows(now int64) (rows []operator.HotRow) {
+	l.mu.Lock()
+	l.hot.advance(now)
+	for _, period := range []map[storage.RowKey]*contention{l.hot.previous, l.hot.current} {
 		for row, one := range period {
 			resource, table, key := row.Split()
 			rows = append(rows, operator.HotRow{
@@ -73,6 +76,6 @@ func (w *lockWaits) hotRows(now int64) (rows []operator.HotRow) {
 			})
 		}
 	}
-	w.mu.Unlock()
+	l.mu.Unlock()
 	return operator.Hottest(rows)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
 // withQueue runs a test where the coordinator keeps requests that wait for locks.
@@ -148,7 +149,7 @@ func TestALockQueryKeepsItsPlace(t *testing.T) {
 					require.Zero(t, next.times())
 					b.ask(ours, commitOf(x))
 				} else {
-					time.Sleep(lockRetryWindow + 100*time.Millisecond) // in the bubble's time
+					time.Sleep(lockqueue.RetryWindow + 100*time.Millisecond) // in the bubble's time
 					synctest.Wait()
 				}
 				require.Equal(t, protocol.ResultSuccess, next.message().(*protocol.BranchRegisterResult).Code, y)

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
 // wants asks for a row, as a client that repeats its request, and returns the code of the
@@ -87,7 +88,7 @@ func TestAWaitThatIsOverMakesNoDeadlock(t *testing.T) {
 	}{
 		"it said that it would not wait": {head: map[string]string{protocol.HeadWait: "0"}},
 		"its time is up":                 {head: map[string]string{protocol.HeadWait: "100"}, later: 200 * time.Millisecond},
-		"it has not asked again":         {later: lockRetryWindow},
+		"it has not asked again":         {later: lockqueue.RetryWindow},
 		"it rolls back":                  {end: func(b *bench, one string) { b.ask(java, rollbackOf(one)) }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -161,6 +162,6 @@ func TestARollbackTellsOfARefusedLock(t *testing.T) {
 		other := b.begin(time.Minute)
 		b.wants(ours, other, "db", "t:1", nil)
 		require.Nil(t, b.ask(java, rollbackOf(other)).head())
-		require.Empty(t, b.c.locks.refusals)
+		require.Empty(t, b.c.locks.queue.Refusals())
 	})
 }

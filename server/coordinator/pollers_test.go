@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 )
 
 func TestPollersShareAHotRow(t *testing.T) {
@@ -110,7 +111,7 @@ func TestPollersThatVanishLoseTheirPlace(t *testing.T) {
 		_, next := b.queueFor("t:1")
 		b.ask(ours, commitOf(x))
 		require.Zero(t, next.times())
-		elapse(placeWindow)
+		elapse(lockqueue.PlaceWindow)
 		require.True(t, next.granted())
 	})
 }

@@ -3,7 +3,6 @@ package coordinator
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -14,27 +13,20 @@ import (
 )
 
 const (
-	// reservationLease bounds the turn of a holder that neither registers nor releases.
-	reservationLease = 10 * time.Second
 	// reservingFor is how long after a reservation a node expects more. Otherwise it spends nothing on them.
 	reservingFor = time.Minute
-	// rollbackGrace is how long a rollback may take before the database locks of its waiters are suspected.
-	rollbackGrace = 2 * time.Second
-	// sharerGrace takes its place for a waiter that shares a row, since the rollback may well share it too.
-	sharerGrace = 50 * time.Millisecond
 	// recheckEvery is how often the heads of the queues read a shared store.
-	// It does not divide PollEvery, at which yieldToRollbacks looks for blocked requests.
+	// It does not divide PollEvery, at which the queue looks for requests that are blocked by a rollback.
 	recheckEvery = 23 * time.Millisecond
 )
 
-// reservation is a request for a turn at rows, until it is answered. It only orders writers, and is never stored.
+// reservation is a request for a grant of rows, until it is answered. It only orders writers, and is never stored.
 //
 // Nodes that share a store send all reservations to one of them, the arbiter, so that a row has one queue and every
 // deadlock is seen. While they disagree on the arbiter, writers conflict at their registrations.
 type reservation struct {
 	lockRequest
-	m     *protocol.GlobalLockQuery
-	reply Replier
+	m *protocol.GlobalLockQuery
 }
 
 func (c *Coordinator) reserve(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
@@ -61,17 +53,20 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 			return
 		}
 		if conflict.Message != "" { // for the rollback, which comes to this node
-			c.locks.mu.Lock()
-			c.locks.noteRefusal(m.XID, refusal{Conflict: conflict, at: c.nowMillis()})
-			c.locks.unlock()
+			c.locks.step(lockqueue.RefusedElsewhere{XID: m.XID, Conflict: conflict, Now: c.nowMillis()})
 		}
 		reply(answer, got)
 	})
 }
 
 func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more ext.Reserve, reply Replier) {
-	r := &reservation{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey}, m: m, reply: reply}
-	r.Holder, r.Client, r.HoldsOthers = more.Holder, from.ClientID, ext.HoldsLocks(m.ApplicationData)
+	r := &reservation{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey, reply: reply}, m: m}
+	r.Kind = lockqueue.Reservation
+	r.Holder = more.Holder
+	r.Client = from.ClientID
+	if ext.HoldsLocks(m.ApplicationData) {
+		r.LocalLocks = lockqueue.OtherRows
+	}
 	r.XID = cmp.Or(m.XID, r.Holder) // outside of a global transaction, the local one stands for it
 	r.waitFor(more.Wait.N)
 	r.asker = r
@@ -99,48 +94,26 @@ func (r *reservation) check(ctx context.Context) {
 	case err != nil:
 		r.reply(&protocol.GlobalLockQueryResult{TxResult: r.c.head(txn.Reply{}, err, protocol.ExceptionLockableCheckFailed)}, r.c.failure(true, err))
 		r.leave()
-	case r.grant(reservationLease):
-		r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
+	default:
+		r.grant()
 	}
 }
 
 func (r *reservation) refuse(held *storage.LockHeld, deadlock string) {
 	r.c.stats.conflicts.Add(1)
-	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, conflictOf(held, deadlock).Head())
-}
-
-func conflictOf(held *storage.LockHeld, deadlock string) ext.Conflict {
-	return ext.Conflict{Holder: held.Holder.XID, Message: conflictText(held), Deadlock: deadlock}
-}
-
-// reservedBy is the conflict with a transaction that is ahead in the queue. It names no branch.
-func reservedBy(row storage.RowKey, x string) *storage.LockHeld {
-	return &storage.LockHeld{Key: row, Holder: storage.Lock{XID: x, Status: protocol.StatusBegin}}
-}
-
-func isReservation(held *storage.LockHeld) bool { return held.Holder.BranchID == 0 }
-
-func conflictText(held *storage.LockHeld) string {
-	if isReservation(held) {
-		return fmt.Sprintf("%s is reserved by global transaction %s", rowText(held.Key), held.Holder.XID)
-	}
-	return held.Error()
+	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, lockqueue.ConflictOf(held, deadlock).Head())
 }
 
 // release handles an ext.Release.
 func (c *Coordinator) release(from Caller, x string, head map[string]string, reply Replier) {
-	l, release := &c.locks, ext.ParseRelease(head)
+	release := ext.ParseRelease(head)
 	switch release.Scope {
 	case protocol.ReleaseHolder:
-		l.releaseHolder(x, release.Holder)
+		c.locks.releaseHolder(x, release.Holder)
 	case protocol.ReleaseTransaction:
-		l.released(x)
+		c.locks.released(x)
 	case protocol.ReleaseConnection:
-		l.fast.removeAll(func(r *lockRequest) bool { return r.Holder != "" && r.Client == from.ClientID })
-		l.mu.Lock()
-		next := l.remove(l.queue.Find(func(w *lockqueue.Waiter) bool { return w.Holder != "" && w.Client == from.ClientID }))
-		l.unlock()
-		try(next)
+		c.locks.disconnect(from.ClientID)
 	}
 	if !ext.IsForwarded(head) {
 		c.tellArbiter(from, x, release.Scope, release.Holder)
@@ -154,19 +127,6 @@ func (r *registration) endReservations() {
 		r.c.locks.releaseHolder(r.XID, holder)
 		r.c.tellArbiter(Caller{}, r.XID, protocol.ReleaseHolder, holder)
 	}
-}
-
-func (w *lockWaits) releaseHolder(x, holder string) {
-	if holder != "" && w.reserving() {
-		w.fast.remove(cmp.Or(x, holder), func(r *lockRequest) bool { return r.Holder == holder })
-	}
-	if holder == "" || w.some.Load() == 0 {
-		return
-	}
-	w.mu.Lock()
-	next := w.remove(w.queue.Of(cmp.Or(x, holder), func(one *lockqueue.Waiter) bool { return one.Holder == holder }))
-	w.unlock()
-	try(next)
 }
 
 // tellArbiter passes a release on, since the reservation may have come through any node. If that is lost, the lease or
@@ -193,42 +153,4 @@ func (c *Coordinator) recheckLocks() {
 }
 
 // RecheckLocks has the blocked requests read a shared store again. Like Poll, it is for callers that do not use Start.
-func (c *Coordinator) RecheckLocks() {
-	c.locks.mu.Lock()
-	next := c.locks.queue.Recheck()
-	c.locks.unlock()
-	try(next)
-}
-
-// yieldToRollbacks ends the waits that may be what a slow rollback is waiting for: its statements can need locks of the
-// database that no reservation names, such as those on gaps and on parent rows. The lock is held.
-func (w *lockWaits) yieldToRollbacks(now int64) {
-	for x, since := range w.rollbacks {
-		if since > now-sharerGrace.Milliseconds() {
-			continue
-		}
-		slow, waiters := since <= now-rollbackGrace.Milliseconds(), w.queue.WaitingFor(x)
-		for _, one := range waiters {
-			if one.HoldsOthers && (slow || w.holdsSharedRow(one)) {
-				one.Until = 0
-			}
-		}
-		if slow { // a sharer may also hold the rollback's row while it waits for one of those waiters
-			for _, one := range w.queue.Dependents(x) {
-				if one.HoldsOthers && w.holdsSharedRow(one) {
-					one.Until = 0
-				}
-			}
-		}
-		// On a shared store a waiter may be reading it just now, so the entry outlasts its waiters.
-		if len(waiters) == 0 && since < now-2*rollbackGrace.Milliseconds() {
-			delete(w.rollbacks, x)
-		}
-	}
-}
-
-// holdsSharedRow reports whether the local transaction of a waiter has its turn at a shared row. The lock is held.
-func (w *lockWaits) holdsSharedRow(one *lockqueue.Waiter) bool {
-	shares := func(r *lockqueue.Waiter) bool { return r.Holder == one.Holder && r.Granted() && len(r.Shared) > 0 }
-	return len(w.queue.Of(one.XID, shares)) > 0
-}
+func (c *Coordinator) RecheckLocks() { c.locks.step(lockqueue.Recheck{}) }

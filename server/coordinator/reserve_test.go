@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -74,7 +75,7 @@ func TestAReservationEnds(t *testing.T) {
 		"release":      func(b *bench, x string) { b.release(x, protocol.ReleaseHolder) },
 		"commit":       func(b *bench, x string) { b.ask(ours, commitOf(x)) },
 		"rollback":     func(b *bench, x string) { b.ask(ours, rollbackOf(x)) },
-		"lease":        func(*bench, string) { elapse(reservationLease + time.Second) },
+		"lease":        func(*bench, string) { elapse(lockqueue.ReservationLease + time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, Config{}, func(t *testing.T, b *bench) {
@@ -128,9 +129,9 @@ func TestAWaiterWithOtherLocksYieldsToASlowRollback(t *testing.T) {
 		_, without := b.queueFor("t:1")
 		with := b.reserve(b.begin(time.Minute), "t:1", "20000", holding)
 		b.ask(ours, rollbackOf(holder))
-		elapse(rollbackGrace / 2)
+		elapse(lockqueue.RollbackGrace / 2)
 		require.Zero(t, with.times())
-		elapse(rollbackGrace)
+		elapse(lockqueue.RollbackGrace)
 		require.Equal(t, holder, with.head()[protocol.HeadHolder])
 		require.Zero(t, without.times())
 	})
@@ -145,9 +146,9 @@ func TestASharerYieldsToARollbackThatItWaitsForThroughAnother(t *testing.T) {
 		require.True(t, b.reserveShared(sharer).granted())
 		obstructs, unrelated := b.reserve(sharer, "t:3", "20000", holding), b.reserve(b.begin(time.Minute), "t:3", "20000", holding)
 		b.ask(ours, rollbackOf(holder))
-		elapse(rollbackGrace / 2)
+		elapse(lockqueue.RollbackGrace / 2)
 		require.Zero(t, obstructs.times())
-		elapse(rollbackGrace)
+		elapse(lockqueue.RollbackGrace)
 		require.Equal(t, 1, obstructs.times())
 		require.False(t, obstructs.granted())
 		require.Zero(t, direct.times()+unrelated.times())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/server/lockqueue"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -323,7 +324,7 @@ func (l *lane) release() {
 				l.sendPhaseTwo(e, f.at)
 			case txn.Decided:
 				l.c.initiators.forget(l.xid)
-				l.c.locks.decided(l.xid, e.Status)
+				l.c.locks.step(lockqueue.Decided{XID: l.xid, Status: e.Status})
 				moved = true
 				late := isLate(r.call.event, e.Status)
 				l.c.stats.decided(e.Status, late)

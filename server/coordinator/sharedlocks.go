@@ -47,14 +47,16 @@ func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 	if !b.Shares() {
 		return
 	}
-	r.Shared, r.Groups = make(map[storage.RowKey]bool), make(map[storage.RowKey]string)
+	r.Shared = make(map[storage.RowKey]bool)
+	r.Groups = make(map[storage.RowKey]string)
 	_ = storage.EachRowAt(r.lockKey, func(table, pk string, offset int) error { // the store reports a bad key
 		row := storage.NewRowKey(r.resource, table, pk)
 		group, shared := b.SharedAt(offset)
 		if earlier, named := r.Shared[row]; named {
 			shared = shared && earlier && group == r.Groups[row]
 		}
-		if r.Shared[row] = shared; group != "" {
+		r.Shared[row] = shared
+		if group != "" {
 			r.Groups[row] = group
 		}
 		return nil

@@ -1,6 +1,6 @@
 // Package deadlock finds global transactions that wait for each other's rows.
 //
-// It keeps the wait-for graph, and reports the cycle that a new wait closes. server/coordinator adds a wait for each
+// It keeps the wait-for graph, and reports the cycle that a new wait closes. server/lockqueue adds a wait for each
 // lock conflict, and decides what to do about a cycle.
 package deadlock
 

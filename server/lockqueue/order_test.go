@@ -11,10 +11,38 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
+// lines drives the order of a Queue alone. Its methods return the requests that they wake.
+type lines struct{ *Queue }
+
+func (q lines) woken(change func()) (woken []*Waiter) {
+	q.effects = q.effects[:0]
+	change()
+	for _, e := range q.effects {
+		if e.Action == Wake {
+			woken = append(woken, e.Waiter)
+		}
+	}
+	return woken
+}
+
+func (q lines) Add(w *Waiter) []*Waiter       { return q.woken(func() { q.add(w) }) }
+func (q lines) Remove(w *Waiter) []*Waiter    { return q.woken(func() { q.remove(w) }) }
+func (q lines) Released(xid string) []*Waiter { return q.woken(func() { q.released(xid) }) }
+func (q lines) Expire(now int64) []*Waiter    { return q.woken(func() { q.expire(now) }) }
+
+func (q lines) Refused(w *Waiter, holder string) []*Waiter {
+	return q.woken(func() { q.block(w, holder) })
+}
+
+func (q lines) Grant(w *Waiter, leaseEnd int64) (woken []*Waiter, ok bool) {
+	woken = q.woken(func() { ok = q.grant(w, leaseEnd) })
+	return woken, ok
+}
+
 // model is a small store of locks with the requests that wait for them. A request that is
 // tried may be answered later, when locks have been released in between.
 type model struct {
-	q       *Queue
+	q       lines
 	locks   map[storage.RowKey]string
 	tried   []*attempt
 	granted map[*Waiter]int
@@ -71,10 +99,10 @@ func (m *model) end(xid string) {
 func TestEveryRequestIsServedOnce(t *testing.T) {
 	for seed := range uint64(3000) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		m := &model{q: New(), locks: map[storage.RowKey]string{}, granted: map[*Waiter]int{}}
+		m := &model{q: lines{New()}, locks: map[storage.RowKey]string{}, granted: map[*Waiter]int{}}
 		var all []*Waiter
 		for i := range 20 {
-			w := &Waiter{XID: fmt.Sprint(i), Until: 1}
+			w := &Waiter{XID: fmt.Sprint(i), AnswerBy: 1}
 			for range 1 + random.IntN(3) {
 				if row := storage.RowKey(fmt.Sprint(random.IntN(4))); !slices.Contains(w.Rows, row) {
 					w.Rows = append(w.Rows, row)
@@ -118,7 +146,7 @@ func (m *model) holders() (all []string) {
 
 // A transaction that was told that its row is free asks for the lock at once, whoever came meanwhile.
 func TestTheOneCalledIsNotBehindItself(t *testing.T) {
-	q, rows := New(), []storage.RowKey{"row"}
+	q, rows := lines{New()}, []storage.RowKey{"row"}
 	question, other, registration := &Waiter{XID: "b", Rows: rows}, &Waiter{XID: "c", Rows: rows}, &Waiter{XID: "b", Rows: rows}
 	require.Equal(t, []*Waiter{question}, q.Add(question))
 	require.Empty(t, q.Refused(question, "a"))
@@ -126,7 +154,7 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 	_, ok := q.Grant(question, 100)
 	require.True(t, ok)
 	require.Equal(t, []*Waiter{other}, q.Add(other))
-	_, reserver := q.Reserver(other)
+	_, reserver := q.grantee(other)
 	require.Equal(t, "b", reserver)
 	require.Empty(t, q.Refused(other, reserver))
 	require.Equal(t, []*Waiter{registration}, q.Add(registration))
@@ -136,8 +164,8 @@ func TestTheOneCalledIsNotBehindItself(t *testing.T) {
 
 // Two requests read the store at the same time, and both find the row free.
 func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
-	q, rows := New(), []storage.RowKey{"row"}
-	first, late := &Waiter{XID: "a", Rows: rows, Until: 9}, &Waiter{XID: "b", Rows: rows, Until: 1}
+	q, rows := lines{New()}, []storage.RowKey{"row"}
+	first, late := &Waiter{XID: "a", Rows: rows, AnswerBy: 9}, &Waiter{XID: "b", Rows: rows, AnswerBy: 1}
 	q.Add(first)
 	q.Add(late)
 	require.Equal(t, []*Waiter{late}, q.Expire(1))
@@ -150,10 +178,10 @@ func TestAnOvertakenRequestIsTriedAgain(t *testing.T) {
 }
 
 func TestAReleaseCostsTheSameHoweverManyAreTried(t *testing.T) {
-	q := New()
+	q := lines{New()}
 	waiters := make([]Waiter, 1000)
 	for i := range waiters {
-		waiters[i].Until = 1
+		waiters[i].AnswerBy = 1
 		require.Len(t, q.Add(&waiters[i]), 1)
 	}
 	require.LessOrEqual(t, testing.AllocsPerRun(10, func() { q.Released("holder") }), 1.0)
@@ -168,15 +196,15 @@ func TestAReleaseCostsTheSameHoweverManyAreTried(t *testing.T) {
 }
 
 func TestAnAdoptedRequestMayHaveMissedARelease(t *testing.T) {
-	q, w := New(), &Waiter{XID: "b", Rows: []storage.RowKey{"row"}, Until: 1}
-	q.Adopt(w, false)
+	q, w := lines{New()}, &Waiter{XID: "b", Rows: []storage.RowKey{"row"}, AnswerBy: 1}
+	q.Step(Adopt{Waiter: w})
 	require.Equal(t, []*Waiter{w}, q.Refused(w, "a"))
 	require.Empty(t, q.Refused(w, "a"))
 }
 
 // Otherwise two transactions would wait for each other in a cycle that the deadlock detector cannot see.
 func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
-	q := New()
+	q := lines{New()}
 	both := &Waiter{XID: "waiter", Rows: []storage.RowKey{"held", "free"}}
 	require.Len(t, q.Add(both), 1)
 	require.Empty(t, q.Refused(both, "middle"))
