@@ -82,7 +82,7 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
-	source := &exec.Source{
+	source := &exec.Source{Config: exec.Config{
 		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
 		Optional:   capability.Of(cfg.Coordinator),
 		Warnings:   cmp.Or(given.Log, slog.Default()),
@@ -91,7 +91,7 @@ func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resour
 		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads,
 		// It is not synced: a migration that other nodes have committed may wait for the transaction that asks.
 		Side: sidepool.New(inner, d, sidepool.Options{BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
-	}
+	}}
 	if c, ok := inner.(interface{ CountsFound() bool }); ok {
 		source.DSNCountsFound = c.CountsFound
 	}

@@ -1,6 +1,10 @@
 package connwait
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/qiao-tx/qiao/internal/aging"
+)
 
 // generationSize bounds the memory of tracked.
 const generationSize = 1 << 14
@@ -8,7 +12,7 @@ const generationSize = 1 << 14
 // tracked has the latest XIDs of Track. Their ends may be seen by other processes only, so they age out.
 var tracked struct {
 	sync.RWMutex
-	young, old map[string]bool
+	xids aging.Map[string, bool]
 }
 
 // Track makes the contexts of transaction xid notice when it queues in a pool of database/sql. Other transactions'
@@ -16,10 +20,10 @@ var tracked struct {
 func Track(xid string) {
 	tracked.Lock()
 	defer tracked.Unlock()
-	if tracked.young == nil || len(tracked.young) >= generationSize {
-		tracked.young, tracked.old = map[string]bool{}, tracked.young
+	if tracked.xids.Young() >= generationSize {
+		tracked.xids.Age()
 	}
-	tracked.young[xid] = true
+	tracked.xids.Put(xid, true)
 	tracking.Store(true)
 }
 
@@ -29,5 +33,5 @@ func isTracked(xid string) bool {
 	}
 	tracked.RLock()
 	defer tracked.RUnlock()
-	return tracked.young[xid] || tracked.old[xid]
+	return tracked.xids.Get(xid)
 }

@@ -6,10 +6,10 @@ import (
 	"fmt"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/undo"
 	"github.com/qiao-tx/qiao/datasource/wrap"
-	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -23,19 +23,19 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 		t.op.Done(err)
 	}()
 	defer t.end()
-	switch changed := len(t.journal.entries) > 0; {
-	case !t.scope.Protected():
+	switch changed := len(t.journal.Changes()) > 0; {
+	case !t.state.Scope().Protected():
 		return t.inner.Commit()
-	case t.rollbackOnly != nil:
+	case t.state.Failed():
 		return errors.Join(t.conn.markDeadlock(t.usable()), t.rollback())
-	case changed && !t.scope.LocksOnly:
+	case changed && !t.state.Scope().LocksOnly:
 		return t.conn.markDeadlock(t.commitBranch(ctx))
-	case changed, t.journal.unimaged:
-		if err := t.locker.awaitFree(ctx, t.journal.locks.String()); err != nil {
+	case changed, t.journal.Unimaged:
+		if err := t.locks.AwaitFree(ctx, lockkey.Exclusive(t.journal.Locks.String())); err != nil {
 			return t.abort(fmt.Errorf("check the global locks before the local COMMIT: %w", err))
 		}
 	}
-	t.unverify()
+	t.schema.Forget()
 	if err := t.inner.Commit(); err != nil {
 		return t.abort(wrap.NotRepeatable(err)) // it may have written what needs no image
 	}
@@ -43,17 +43,19 @@ func (t *Tx) Commit(ctx context.Context) (err error) {
 }
 
 func (t *Tx) commitBranch(ctx context.Context) error {
-	c, xid := t.conn, t.scope.XID
-	id, err := t.branch(ctx)
+	c := t.conn
+	xid := t.state.Scope().XID
+	id, err := t.locks.Register(ctx)
 	if err != nil {
 		return t.abort(fmt.Errorf("register the branch of %s: %w", xid, err))
 	}
-	t.unverify()
+	t.schema.Forget()
 	var commitErr error
-	last, err := c.source.UndoLog.Insert(ctx, &c.session, undo.Record{XID: xid, BranchID: id, Entries: t.journal.entries})
+	last, err := c.source.UndoLog.Insert(ctx, &c.session, undo.Record{XID: xid, BranchID: id, Entries: t.journal.Entries()})
 	if d, ok := c.dialect.(dialect.SessionSwitcher); ok && err == nil {
 		var path string
-		if path, err = c.searchPath(ctx); err == nil {
+		path, err = c.session.ReadPath(ctx)
+		if err == nil {
 			last, err = d.AsOwnRole(ctx, &c.session, path, last)
 		}
 	}
@@ -62,7 +64,7 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	}
 	if err == nil && commitErr == nil {
 		if c.source.LockReads {
-			c.source.held.add(xid, t.journal.locks.String())
+			t.locks.NoteHeld(lockkey.Exclusive(t.journal.Locks.String()))
 		}
 		c.source.UndoLog.Expect(undolog.Key{XID: xid, BranchID: id})
 		return nil
@@ -78,14 +80,15 @@ func (t *Tx) commitBranch(ctx context.Context) error {
 	default:
 		return fmt.Errorf("%w: branch %d of %s: %w", wrap.ErrOutcomeUnknown, id, xid, wrap.NotRepeatable(commitErr))
 	}
-	t.reportFailed(ctx, id)
+	t.locks.ReportFailed(ctx, id)
 	return err
 }
 
 // commitAfter is Pipeline.CommitAfter on any connection.
 func (t *Tx) commitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
-	if p := t.conn.session.pipeline(); p != nil {
-		if err, commitErr = p.CommitAfter(ctx, last); !errors.Is(err, errors.ErrUnsupported) {
+	if p := t.conn.session.Pipeline(); p != nil {
+		err, commitErr = p.CommitAfter(ctx, last)
+		if !errors.Is(err, errors.ErrUnsupported) {
 			return err, commitErr
 		}
 	}
@@ -93,19 +96,4 @@ func (t *Tx) commitAfter(ctx context.Context, last dialect.Statement) (err, comm
 		return err, nil
 	}
 	return nil, t.inner.Commit()
-}
-
-// reportFailed tells the coordinator that a branch has changed nothing. That only saves work: without the report, the
-// rollback finds no record.
-func (t *Tx) reportFailed(ctx context.Context, branchID int64) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
-	defer cancel()
-	s := t.conn.source
-	err := s.Coordinator.ReportBranch(ctx, rm.Report{
-		Branch: rm.Branch{XID: t.scope.XID, ID: branchID, Type: protocol.TypeAT, ResourceID: s.ResourceID},
-		Status: protocol.BranchPhaseOneFailed,
-	})
-	if err != nil {
-		s.Log.Warn("a failed branch could not be reported", "xid", t.scope.XID, "branch", branchID, "err", err)
-	}
 }

@@ -7,6 +7,10 @@ import (
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -21,8 +25,7 @@ type Conn struct {
 	source  *Source
 	dialect dialect.Dialect
 	caps    dialect.Capabilities
-	session session
-	state   sessionState
+	session session.Session
 	parsed  lru.Cache[*sqlparse.Statement]
 	// tx is the open local transaction, or nil.
 	tx *Tx
@@ -32,9 +35,14 @@ type Conn struct {
 
 // NewConn returns the executor for a new connection.
 func (s *Source) NewConn(driver Driver) *Conn {
-	c := &Conn{source: s, dialect: s.Dialect, caps: s.Dialect.Capabilities()}
-	c.session = session{conn: c, driver: driver}
-	return c
+	return &Conn{source: s, dialect: s.Dialect, caps: s.Dialect.Capabilities(), session: session.New(&s.Config, driver)}
+}
+
+// watch notes a text that is about to run.
+func (c *Conn) watch(query string) {
+	if c.session.Watch(query) {
+		c.source.forgetSchema()
+	}
 }
 
 // Enter must precede each text that the application runs. If the scope is protected, the text goes to Execute, and
@@ -45,8 +53,7 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 	if c.tx != nil {
 		c.tx.joinable = false // no image would cover this statement
 		if !scope.Protected() {
-			c.tx.used = true
-			c.tx.unverify()
+			c.tx.runsUnseen()
 		}
 	}
 	return scope, err
@@ -58,7 +65,7 @@ func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, 
 	if err != nil || !scope.Protected() {
 		return nil, err
 	}
-	if err := c.session.flush(ctx); err != nil { // a pooler keeps a statement within a transaction only
+	if err := c.session.Flush(ctx); err != nil { // a pooler keeps a statement within a transaction only
 		return nil, err
 	}
 	return c.Parse(ctx, query)
@@ -91,35 +98,55 @@ func (c *Conn) admit(scope Scope, statements []Request) (*inflight.Op, error) {
 	return c.track(scope)
 }
 
-// execute runs one parsed statement. reads is how the rows of a plain query are fetched.
-func (c *Conn) execute(ctx context.Context, scope Scope, r Request, reads Fetch) (result Result, err error) {
-	defer func() { result.Statement, err = r.Parsed, c.withServerError(ctx, r, err) }()
-	defer c.doubtSession(r.Parsed)
-	c.session.servesWrite = plan.Writes(r.Parsed)
-	if r.locksRead, err = c.mustLock(ctx, scope, r.Parsed); err != nil {
-		return result, c.explainRead(err)
-	}
-	args, err := c.positional(ctx, r)
-	var unproven error
+// execute runs one parsed statement. fetch is how the rows of a plain query are fetched.
+func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch session.Fetch) (result Result, err error) {
+	c.session.ServesWrite = plan.Writes(r.Parsed)
+	call, calls, err := c.examine(ctx, scope, r)
 	if err == nil {
-		unproven, err = c.checkCalls(ctx, scope, r.Parsed)
+		call.Fetch = fetch
+		result, err = c.dispatch(ctx, scope, call, calls.Unproven)
 	}
-	switch {
-	case err != nil:
-		return result, err
+	if c.tx != nil && c.caps.TransactionalSettings && (calls.Set || r.Parsed.Kind == sqlparse.Local && r.Parsed.Savepoint.Verb == 0) {
+		// The statement may have changed the role or the path. The next change probes its table again, and so the session.
+		c.session.DoubtPath()
+		c.tx.schema.Forget()
+	}
+	result.Statement = r.Parsed
+	return result, c.withServerError(ctx, r, err)
+}
+
+// examine refuses what a statement's text, arguments and functions rule out.
+func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
+	call = strategy.Call{Request: r, Fetch: session.Buffer}
+	call.LocksReads, err = c.mustLock(ctx, scope, r.Parsed)
+	if err != nil {
+		return call, calls, strategy.ExplainRead(c.dialect, err)
+	}
+	if plan.Protected(r.Parsed) || call.LocksReads {
+		call.Args, err = c.positional(ctx, r)
+	}
+	if err == nil {
+		calls, err = c.checkCalls(ctx, scope, r.Parsed)
+	}
+	return call, calls, err
+}
+
+// dispatch runs a statement in the open transaction, in one of its own, or in none.
+func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (result Result, err error) {
+	switch st := call.Request.Parsed; {
 	case unproven != nil:
-		return c.executeWatched(ctx, scope, r, args, unproven)
+		return c.executeWatched(ctx, scope, call, unproven)
 	case c.tx != nil:
-		return c.tx.execute(ctx, r, args, reads)
-	case r.Parsed.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
+		return c.tx.execute(ctx, call)
+	case st.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
 		return result, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
-	case !plan.Protected(r.Parsed) && !r.locksRead:
-		return c.session.run(ctx, r.command(reads))
+	case !plan.Protected(st) && !call.LocksReads:
+		return c.session.Run(ctx, call.Request.Command(call.Fetch))
 	}
 	// Rows are buffered, so the caller can update each on another connection while it reads, as on the plain driver.
-	err = c.autocommit(ctx, scope, func(tx *Tx) (err error) {
-		tx.single = true
-		result, err = tx.execute(ctx, r, args, Buffer)
+	call.Fetch = session.Buffer
+	err = c.autocommit(ctx, txstate.AutocommitStatement, scope, func(tx *Tx) (err error) {
+		result, err = tx.execute(ctx, call)
 		return err
 	})
 	return result, err
@@ -143,8 +170,8 @@ func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 // Lend runs work that uses the driver's connection directly. No image covers it, so a global transaction refuses it.
 func (c *Conn) Lend(ctx context.Context, work func() error) error {
 	if c.tx != nil {
-		c.tx.joinable, c.tx.used = false, true
-		c.tx.unverify()
+		c.tx.joinable = false
+		c.tx.runsUnseen()
 	}
 	scope, err := c.scope(ctx)
 	if err != nil {
@@ -155,8 +182,7 @@ func (c *Conn) Lend(ctx context.Context, work func() error) error {
 			"work on the driver's own connection inside of the global transaction "+scope.XID+", which a rollback would not undo",
 			"do it outside of that, with a context that does not carry it"))
 	}
-	c.session.driver.ForgetPrepared()
-	c.state.assumeAnything()
+	c.session.AssumeAnything()
 	return work()
 }
 
@@ -165,7 +191,7 @@ func (c *Conn) BoundXID() (xid string, bound bool) {
 	if c.tx == nil {
 		return "", false
 	}
-	return c.tx.scope.XID, !c.tx.joinable
+	return c.tx.state.Scope().XID, !c.tx.joinable
 }
 
 // Idle reports whether the connection is outside of any transaction.
@@ -173,8 +199,8 @@ func (c *Conn) Idle() bool { return c.tx == nil && !c.broken }
 
 // Release is called when the connection returns to its pool. It reports whether it may be used again.
 func (c *Conn) Release() bool {
-	if c.state.migrated { // others may have read the schema before the migration committed
-		c.state.migrated = false
+	if c.session.Migrated() { // others may have read the schema before the migration committed
+		c.session.ForgetMigration()
 		c.source.forgetSchema()
 	}
 	return !c.broken
@@ -183,7 +209,7 @@ func (c *Conn) Release() bool {
 // Close calls closeDriver, which makes the database roll back what is open.
 func (c *Conn) Close(closeDriver func() error) error {
 	if t := c.tx; t != nil {
-		t.unverify()
+		t.schema.Forget()
 		defer t.end()
 		defer t.op.Done(errors.New("its connection was closed"))
 	}

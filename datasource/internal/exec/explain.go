@@ -9,9 +9,10 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/meta"
-	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -35,7 +36,7 @@ type Explanation struct {
 // Explain plans a statement without running it. It reads the catalogue only. The arguments may be left out.
 func (c *Conn) Explain(ctx context.Context, query string, args []any) (Explanation, error) {
 	e, err := c.explain(ctx, query, args)
-	if isRefusal(err) || errors.Is(err, sqlparse.ErrSyntax) {
+	if plan.IsRefusal(err) || errors.Is(err, sqlparse.ErrSyntax) {
 		return Explanation{Refusal: err.Error()}, nil
 	}
 	return e, err
@@ -45,7 +46,7 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if err := c.readQuoteMode(ctx, query); err != nil {
 		return e, err
 	}
-	if texts, _ := sqlparse.Split(c.dialect.ID(), c.state.quoteMode, query); len(texts) > 1 {
+	if texts, _ := sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), query); len(texts) > 1 {
 		return e, fmt.Errorf("the text has %d statements: explain one at a time", len(texts))
 	}
 	st, err := c.parse(query)
@@ -59,13 +60,14 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		return e, fmt.Errorf("the statement has %d placeholders, %d arguments were given", st.Params, len(args))
 	}
 	scope := Scope{XID: "explain"}
-	s := newStep(&Tx{conn: c, scope: scope, implicit: true, journal: journal{source: c.source}}, Request{SQL: query, Parsed: st}, args, Discard)
-	unproven, refusal := c.checkCalls(ctx, scope, st)
+	s := strategy.NewStep(c.newTx(txstate.AutocommitCall, scope).newAttempt(), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
+	calls, refusal := c.checkCalls(ctx, scope, st)
+	unproven := calls.Unproven
 	if _, tries := c.dialect.(dialect.ReadOnlyRunner); tries && unproven != nil {
 		e.Notes = append(e.Notes, "a function has dynamic SQL: the query runs read-only, and is refused if that writes")
 		unproven = nil
 	}
-	if err := cmp.Or(refusal, unproven, s.makePlan(ctx)); err != nil {
+	if err := cmp.Or(refusal, unproven, s.MakePlan(ctx)); err != nil {
 		return e, err
 	}
 	if locks := c.source.EmptyLocks; len(s.Targets) > 0 && locks.Add(s.Targets[0].Table, s.KnownRows()) == nil {
@@ -80,14 +82,12 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if s.OneWay() {
 		e.Notes = append(e.Notes, "row-level security may forbid the rollback: a trial takes further round trips, and may refuse the statement")
 	}
-	e.Notes = append(e.Notes, cascadeNotes(ctx, s)...)
+	e.Notes = append(e.Notes, s.CascadeNotes(ctx)...)
 	e.Notes = append(e.Notes, c.hiddenWrites(ctx, query+" "+strings.Join(e.Tables, " "))...)
 	e.Locks = s.OtherLocks()
 	stages, steps, err := s.Outline()
-	e.Strategy, e.RoundTrips = strings.Join(stages, ", then "), roundTrips(s, steps)
-	if len(s.Conflicts) > 0 && s.guardable() {
-		e.RoundTrips = slices.Insert(e.RoundTrips, 0, "look for existing rows, on another connection")
-	}
+	e.Strategy = strings.Join(stages, ", then ")
+	e.RoundTrips = s.RoundTrips(steps)
 	const unshared = "they are exclusive with Java's coordinator, a SQL or Redis store, or a node of an earlier release"
 	if debit, fallback := s.Debit(); debit && len(s.Targets[0].Table.Rising) > 0 {
 		e.Strategy += ", as a change of counters"
@@ -105,62 +105,19 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	return e, err
 }
 
-// cascadeNotes describes the refusals that depend on whether any rows refer to those of the statement.
-func cascadeNotes(ctx context.Context, s *step) (notes []string) {
-	if !plan.Writes(s.Statement) {
-		return nil
-	}
-	lookup := func(key schema.Reference) (*schema.Table, error) { return s.lookupChild(ctx, key) }
-	for _, t := range s.Targets {
-		for _, r := range plan.CascadeRefusals(t.Table, t.Updated(), lookup) {
-			notes = append(notes, fmt.Sprintf("it is refused if it cascades to rows of %s: %v", r.Table, r.Err))
-		}
-	}
-	return notes
-}
-
 // hiddenWrites describes the functions that may change rows when a text uses the objects that it names.
 func (c *Conn) hiddenWrites(ctx context.Context, text string) (notes []string) {
-	hidden, err := meta.HiddenWrites(ctx, catalog{c}, c.dialect.ID())
+	hidden, err := meta.HiddenWrites(ctx, c.session.Catalog(), c.dialect.ID())
 	if err != nil {
 		return []string{"it is unknown whether defaults or views call functions that change rows: " + err.Error()}
 	}
 	for _, write := range hidden {
 		write.Callers = slices.DeleteFunc(write.Callers, func(caller meta.Caller) bool {
-			return !sqlparse.Mentions(c.dialect.ID(), c.state.quoteMode, text, caller.Name)
+			return !sqlparse.Mentions(c.dialect.ID(), c.session.QuoteMode(), text, caller.Name)
 		})
 		if len(write.Callers) > 0 {
 			notes = append(notes, write.Hazard().Reason)
 		}
 	}
 	return notes
-}
-
-// roundTrips surrounds the steps of a plan with their transaction, and groups them as session does.
-func roundTrips(s *step, steps []plan.Step) (trips []string) {
-	for _, step := range steps {
-		trips = append(trips, step.Name)
-	}
-	if !plan.Protected(s.Statement) {
-		return trips
-	}
-	head, tail := []string{"BEGIN"}, []string{"COMMIT"}
-	if plan.Writes(s.Statement) {
-		head, tail = append(head, "schema check"), []string{"undo record", "COMMIT"}
-	}
-	if s.session.pipeline() == nil {
-		return slices.Concat(head, trips, tail)
-	}
-	if _, ok := newOneTrip(s); ok {
-		return []string{strings.Join(append(head, trips...), " + "), strings.Join(tail, " + ")}
-	}
-	n := 0
-	for n < len(steps) && steps[n].Pipelined {
-		n++
-	}
-	first := []string{strings.Join(append(head, trips[:n]...), " + ")}
-	if debit, _ := s.Debit(); debit && n > 0 {
-		first = []string{strings.Join(head, " + "), strings.Join(trips[:n], " + ")}
-	}
-	return slices.Concat(first, trips[n:], []string{strings.Join(tail, " + ")})
 }

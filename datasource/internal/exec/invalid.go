@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
@@ -25,14 +26,14 @@ func isInvalid(err error) bool {
 // or privilege, for example. The statement does not run, and the transaction stays usable.
 func (c *Conn) withServerError(ctx context.Context, r Request, err error) error {
 	syntax := errors.Is(err, sqlparse.ErrSyntax)
-	if !syntax && !(isRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)) || c.tx != nil && c.tx.rollbackOnly != nil {
+	if !syntax && !(plan.IsRefusal(err) && r.Parsed != nil && IsPlain(c.dialect.ID(), r.SQL)) || c.tx != nil && c.tx.state.Failed() {
 		return err
 	}
 	own := c.withoutAbort(ctx, func() error {
 		if syntax || c.caps.ScanLocks { // there EXPLAIN may run subqueries, and PREPARE checks privileges too
-			return c.session.driver.CheckSyntax(ctx, r.SQL)
+			return c.session.Driver.CheckSyntax(ctx, r.SQL)
 		}
-		_, err := c.session.driver.Exec(ctx, "EXPLAIN "+r.SQL, r.Args...)
+		_, err := c.session.Driver.Exec(ctx, "EXPLAIN "+r.SQL, r.Args...)
 		return err
 	})
 	switch {
@@ -56,13 +57,10 @@ func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict er
 	if c.tx == nil || !c.caps.ErrorAborts {
 		return check()
 	}
-	_, err := c.session.Exec(ctx, "SAVEPOINT qiao_check")
+	checkpoint, err := c.tx.newAttempt().Mark(ctx, "qiao_check")
 	if err == nil {
 		verdict = check()
-		_, err = c.session.Exec(ctx, "ROLLBACK TO SAVEPOINT qiao_check")
-	}
-	if err == nil {
-		_, err = c.session.Exec(ctx, "RELEASE SAVEPOINT qiao_check")
+		err = checkpoint.Discard(ctx)
 	}
 	c.tx.fail(err, false)
 	return verdict

@@ -1,14 +1,12 @@
 package exec
 
 import (
-	"cmp"
 	"context"
 	"database/sql"
 	"fmt"
 	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
-	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -24,8 +22,9 @@ func (c *Conn) Parse(ctx context.Context, query string) (*sqlparse.Statement, er
 func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	st, cached := c.parsed.Take(query)
 	if !cached {
-		if st, err = c.dialect.Parse(query, c.state.quoteMode); err == nil && c.source.LockReads {
-			st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.state.quoteMode, query, st.Kind)
+		st, err = c.dialect.Parse(query, c.session.QuoteMode())
+		if err == nil && c.source.LockReads {
+			st.Reads, err = sqlparse.ReadsOf(c.dialect.ID(), c.session.QuoteMode(), query, st.Kind)
 		}
 		if err != nil {
 			return nil, err
@@ -35,15 +34,14 @@ func (c *Conn) parse(query string) (st *sqlparse.Statement, err error) {
 	return st, nil
 }
 
-// command is the request as the application wrote it. fetch applies if it wants rows, and the statement can have any.
-func (r Request) command(fetch Fetch) Command {
-	switch st := r.Parsed; {
-	case plan.Writes(st) && st.Returns && st.Kind != sqlparse.Insert:
-		fetch = Buffer // not every driver counts the rows of such a statement
-	case !r.Query, plan.Writes(st) && !st.Returns:
-		fetch = Discard
+// readQuoteMode precedes the parsing of a text.
+func (c *Conn) readQuoteMode(ctx context.Context, query string) error {
+	before := c.session.QuoteMode()
+	err := c.session.ReadQuoteMode(ctx, query)
+	if c.session.QuoteMode() != before {
+		c.parsed = nil
 	}
-	return Command{Statement: dialect.Statement{SQL: cmp.Or(r.Parsed.Rewritten, r.SQL), Args: r.Args}, Fetch: fetch}
+	return err
 }
 
 func isNamed(arg any) bool {
@@ -53,10 +51,8 @@ func isNamed(arg any) bool {
 
 // positional matches the arguments to the placeholders of a statement that needs protection.
 func (c *Conn) positional(ctx context.Context, r Request) ([]any, error) {
-	st, args := r.Parsed, r.Args
-	if !plan.Protected(st) && !r.locksRead {
-		return nil, nil
-	}
+	st := r.Parsed
+	args := r.Args
 	if st.Shuffled {
 		if first, err := dialect.QueryText(ctx, &c.session, "SELECT $2, $1", int64(1), int64(2)); err != nil {
 			return nil, err

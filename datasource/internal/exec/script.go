@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -18,8 +21,9 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		return []Request{r}, nil
 	}
 	var texts []string
-	if err = c.readQuoteMode(ctx, r.SQL); err == nil && !pipeline.IsSingle(r.SQL) {
-		texts, err = sqlparse.Split(c.dialect.ID(), c.state.quoteMode, r.SQL)
+	err = c.readQuoteMode(ctx, r.SQL)
+	if err == nil && !pipeline.IsSingle(r.SQL) {
+		texts, err = sqlparse.Split(c.dialect.ID(), c.session.QuoteMode(), r.SQL)
 	}
 	if err != nil {
 		return nil, err
@@ -31,7 +35,8 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		r.Parsed, err = c.parse(r.SQL)
 		return []Request{r}, c.withServerError(ctx, r, err)
 	}
-	whole, protected := &sqlparse.Statement{Kind: sqlparse.Local}, false
+	whole := &sqlparse.Statement{Kind: sqlparse.Local}
+	protected := false
 	for i, text := range texts {
 		st, err := c.parse(text)
 		if err != nil {
@@ -42,25 +47,24 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 		}
 		locks, err := c.mustLock(ctx, scope, st)
 		if err != nil {
-			return nil, fmt.Errorf("statement %d of the text: %w", i+1, c.explainRead(err))
+			return nil, fmt.Errorf("statement %d of the text: %w", i+1, strategy.ExplainRead(c.dialect, err))
 		}
 		protected = protected || locks || plan.Protected(st) || st.Savepoint.Verb != 0
-		script, whole.Calls = append(script, Request{SQL: text, Query: r.Query, Parsed: st}), append(whole.Calls, st.Calls...)
+		script = append(script, Request{SQL: text, Query: r.Query, Parsed: st})
+		whole.Calls = append(whole.Calls, st.Calls...)
 	}
-	if r.Parsed = whole; !protected {
+	r.Parsed = whole
+	if !protected {
 		return []Request{r}, nil
 	}
 	return script, c.distribute(ctx, script, r.Args)
 }
 
 // distribute gives each statement its arguments, by the rules of the driver.
-func (c *Conn) distribute(ctx context.Context, script []Request, args []any) (err error) {
-	shared, known := c.state.sharedArgs[len(args) > 0]
-	if !known {
-		if shared, err = c.dialect.ScriptArgs(ctx, &c.session, len(args) > 0); err != nil {
-			return err
-		}
-		c.state.sharedArgs = map[bool]bool{len(args) > 0: shared}
+func (c *Conn) distribute(ctx context.Context, script []Request, args []any) error {
+	shared, err := c.session.SharesArgs(ctx, len(args) > 0)
+	if err != nil {
+		return err
 	}
 	named := slices.ContainsFunc(args, isNamed)
 	for i := range script {
@@ -72,7 +76,8 @@ func (c *Conn) distribute(ctx context.Context, script []Request, args []any) (er
 		case shared:
 			script[i].Args = args[:n]
 		default:
-			script[i].Args, args = args[:n], args[n:]
+			script[i].Args = args[:n]
+			args = args[n:]
 		}
 	}
 	return nil
@@ -83,7 +88,8 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 	var sets []Rows
 	all := func() (err error) {
 		for i, r := range script {
-			if result, err = c.execute(ctx, scope, r, Buffer); err != nil && i > 0 {
+			result, err = c.execute(ctx, scope, r, session.Buffer)
+			if err != nil && i > 0 {
 				return wrap.NotRepeatable(err) // earlier statements may be committed
 			} else if err != nil {
 				return err
@@ -99,12 +105,13 @@ func (c *Conn) executeScript(ctx context.Context, scope Scope, script []Request)
 		err = sqlparse.Refuse("several statements in one text, run as a query, which "+c.dialect.ID().String()+" does not prepare",
 			"use Exec, or run them one by one")
 	case c.caps.AtomicScripts && c.tx == nil:
-		err = c.autocommit(ctx, scope, func(t *Tx) error { return t.asOneCall(all) })
+		err = c.autocommit(ctx, txstate.AutocommitCall, scope, func(t *Tx) error { return t.asOneCall(ctx, all) })
 	default:
 		err = all()
 	}
 	if len(sets) > 0 && !c.caps.Embedded {
-		result.Rows, result.More = sets[0], sets[1:]
+		result.Rows = sets[0]
+		result.More = sets[1:]
 	}
 	return result, err
 }

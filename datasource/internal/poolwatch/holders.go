@@ -1,9 +1,10 @@
 package poolwatch
 
 import (
-	"iter"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/internal/aging"
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
@@ -13,8 +14,9 @@ const generationBytes = 256 << 10
 // holders has the lock keys of the latest transactions. Their ends may be seen by other processes only, so entries age
 // out instead. A stale one is harmless, because an ended transaction asks for no connection.
 type holders struct {
-	young, old map[string][]string
-	bytes      int
+	keys aging.Map[string, []string]
+	// bytes is the size of the young generation.
+	bytes int
 }
 
 // Hold records that a transaction has locked rows. keys is empty where only the database knows them.
@@ -28,10 +30,11 @@ func (w *Watch) Hold(xid, keys string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	h := &w.holders
-	if h.young == nil || h.bytes > generationBytes {
-		*h = holders{young: map[string][]string{}, old: h.young}
+	if h.bytes > generationBytes {
+		h.keys.Age()
+		h.bytes = 0
 	}
-	h.young[xid] = append(h.young[xid], keys)
+	h.keys.Put(xid, append(h.keys.Get(xid), keys))
 	h.bytes += len(xid) + len(keys)
 }
 
@@ -43,7 +46,7 @@ func (w *Watch) hasHiddenQueue() bool {
 	return w.MaxConns == 0
 }
 
-func (h *holders) has(xid string) bool { return h.young[xid] != nil || h.old[xid] != nil }
+func (h *holders) has(xid string) bool { return h.keys.Get(xid) != nil }
 
 // IsHolder reports whether a transaction has locked rows through this data source.
 func (w *Watch) IsHolder(xid string) bool {
@@ -55,30 +58,13 @@ func (w *Watch) IsHolder(xid string) bool {
 // HoldsAny reports whether a transaction has locked one of the rows.
 func (w *Watch) HoldsAny(xid, keys string) bool {
 	w.mu.Lock()
-	young, old := w.holders.young[xid], w.holders.old[xid]
+	held := w.holders.keys.Get(xid)
 	w.mu.Unlock()
-	wanted := map[[2]string]bool{}
-	for row := range rows(keys) {
-		wanted[row] = true
-	}
-	for row := range rows(strings.Join(young, ";") + ";" + strings.Join(old, ";")) {
+	wanted := lockkey.Exclusive(keys).Members()
+	for row := range lockkey.Exclusive(strings.Join(held, ";")).Rows() {
 		if wanted[row] {
 			return true
 		}
 	}
 	return false
-}
-
-// rows yields the table and key of each row in a text such as "a:1,2;b:1".
-func rows(keys string) iter.Seq[[2]string] {
-	return func(yield func([2]string) bool) {
-		for part := range strings.SplitSeq(keys, ";") {
-			table, list, ok := strings.Cut(part, ":")
-			for key := range strings.SplitSeq(list, ",") {
-				if ok && !yield([2]string{table, key}) {
-					return
-				}
-			}
-		}
-	}
 }

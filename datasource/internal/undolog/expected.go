@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/internal/aging"
 )
 
 const (
@@ -20,8 +21,8 @@ const (
 
 // expected has the times of the records that this process has committed, until their first phase-two request.
 type expected struct {
-	mu            sync.Mutex
-	recent, older map[Key]time.Time
+	mu      sync.Mutex
+	written aging.Map[Key, time.Time]
 }
 
 // Expect notes that the database has acknowledged the COMMIT of a record.
@@ -29,10 +30,10 @@ func (l *Log) Expect(key Key) {
 	e := &l.expected
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.recent == nil || len(e.recent) >= maxExpected {
-		e.recent, e.older = make(map[Key]time.Time), e.recent
+	if e.written.Young() >= maxExpected {
+		e.written.Age()
 	}
-	e.recent[key] = time.Now()
+	e.written.Put(key, time.Now())
 }
 
 // Forget ends the expectation of a record. It returns when that was written, or zero if it need not exist.
@@ -40,12 +41,8 @@ func (l *Log) Forget(key Key) time.Time {
 	e := &l.expected
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	written, ok := e.recent[key]
-	if !ok {
-		written = e.older[key]
-	}
-	delete(e.recent, key)
-	delete(e.older, key)
+	written := e.written.Get(key)
+	e.written.Delete(key)
 	if time.Since(written) >= minPurgeAge {
 		return time.Time{}
 	}

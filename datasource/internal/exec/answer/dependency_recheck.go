@@ -1,0 +1,90 @@
+package answer
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// finding is what a query says of a statement's answer.
+type finding uint8
+
+const (
+	// unknown means that only running the statement again would tell.
+	unknown finding = iota
+	sameAnswer
+	otherAnswer
+)
+
+func findingOf(same bool, err error) (finding, error) {
+	switch {
+	case errors.Is(err, errNoReader):
+		return unknown, nil
+	case err != nil:
+		return unknown, err
+	case same:
+		return sameAnswer, nil
+	}
+	return otherAnswer, nil
+}
+
+// recheck asks whether the statement would still give its answer about these rows.
+func (d *dependency) recheck(ctx context.Context, read reader) (finding, error) {
+	if d.on == existence {
+		return findingOf(d.stillExist(ctx, read))
+	}
+	s := d.step
+	st := d.step.Statement
+	if d.selection != nil && d.selection.Repeatable() {
+		again := *d.selection
+		err := again.Find(ctx, func(query dialect.Statement) ([][]any, error) { return read.query(ctx, query) })
+		return findingOf(len(again.Rows[0].Rows) <= d.found, err)
+	}
+	if d.failure != nil || st.Kind == sqlparse.Insert || st.Limit.SQL != "" || st.Ignores || s.LocksReads {
+		return unknown, nil
+	}
+	columns := rowread.KeyColumns(d.target.Table)
+	query := s.PeekQuery(d.target, columns)
+	query.SQL = s.Session.WithoutLocks(query.SQL)
+	if query.SQL == "" {
+		return unknown, nil
+	}
+	values, err := read.query(ctx, query)
+	if err != nil {
+		return findingOf(false, err)
+	}
+	matching, err := s.DecodePeek(ctx, d.target, columns, values)
+	if !plan.Writes(st) {
+		return findingOf(len(matching.Rows) <= d.found, err)
+	}
+	locks := s.Session.Source.EmptyLocks
+	err = cmp.Or(err, locks.Add(d.target.Table, matching))
+	locks = s.Journal.WithoutOwn(locks)
+	return findingOf(locks.Empty(), err)
+}
+
+// stillExist reports whether one of the named rows exists for a duplicate, and all skipped ones do otherwise.
+func (d *dependency) stillExist(ctx context.Context, read reader) (bool, error) {
+	stored, err := d.storedNames(ctx, read)
+	if err != nil {
+		return false, err
+	}
+	_, exist, err := d.search(ctx, read, d.searches(stored))
+	if err != nil || d.failure != nil {
+		return len(exist) > 0, err
+	}
+	for i, name := range d.names { // another connection does not see the local transaction's own rows
+		locks := d.step.Session.Source.EmptyLocks
+		if stored[i] != nil && addName(&locks, d.target.Table, name, stored[i]) == nil {
+			others := d.step.Journal.WithoutOwn(locks)
+			exist[name.Row] = exist[name.Row] || others.Empty()
+		}
+	}
+	return !slices.ContainsFunc(d.names, func(name plan.Conflict) bool { return !exist[name.Row] }), nil
+}

@@ -1,0 +1,111 @@
+package journal
+
+import (
+	"cmp"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rollback"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/undo"
+)
+
+// Recorder writes the changes of one attempt at a statement.
+type Recorder struct {
+	Debit   DebitMode
+	Targets []plan.Target
+	// Path is that of the statement's session. Settings are those that a table depends on, by its OID.
+	Path     string
+	Settings map[uint32]map[string]string
+
+	journal *Journal
+	xid     string
+	// first and end bound its entries in the journal.
+	first, end int
+}
+
+// Recorder returns one for a statement of a global transaction.
+func (j *Journal) Recorder(xid string) Recorder { return Recorder{journal: j, xid: xid} }
+
+// Changes returns what it has recorded, and no rewind has dropped.
+func (r *Recorder) Changes() []rollback.Change {
+	end := min(r.end, len(r.journal.changes))
+	return r.journal.changes[min(r.first, end):end]
+}
+
+// Record adds a change of whole rows. Without rows before, it is an INSERT; without rows after, a DELETE. Rows that
+// were given the values which they had are recorded too, for their locks: the values may be those of another global
+// transaction, whose rollback would take them away.
+func (r *Recorder) Record(table *schema.Table, before, after image.Image) error {
+	before.Table = table.FullName()
+	after.Table = table.FullName()
+	kind := sqlparse.Update
+	switch {
+	case len(before.Rows)+len(after.Rows) == 0:
+		return nil
+	case len(after.Rows) == 0:
+		kind = sqlparse.Delete
+	case len(before.Rows) == 0:
+		kind = sqlparse.Insert
+	}
+	j := r.journal
+	source := r.journal.source
+	e, err := undo.NewEntry(source.Dialect.ID(), table, kind, before, after)
+	if err != nil {
+		return err
+	}
+	switch {
+	case len(table.PrimaryKey) == 0: // its undo sends whole rows
+		err = cmp.Or(j.Locks.AddKeyless(table, after, r.xid), source.UndoLog.CheckRestorable(table, after))
+	case r.Debit != NoDebit && kind == sqlparse.Update && counter.Mark(table, &e):
+		err = j.lockDebit(table, after, r.Debit)
+	case kind == sqlparse.Delete:
+		err = cmp.Or(j.Locks.Add(table, before), j.Locks.AddUnique(table, before, after))
+	default:
+		err = cmp.Or(j.Locks.Add(table, after), j.Locks.AddUnique(table, before, after))
+	}
+	if err != nil {
+		return err
+	}
+	if kind == sqlparse.Update {
+		e.Set = r.assigned(table)
+	}
+	e.Settings = r.Settings[table.OID]
+	if d, ok := source.Dialect.(dialect.SessionSwitcher); ok {
+		e.Session = d.Recorded(r.Path, table)
+	}
+	e.GoOnly = source.UndoLog.Codec().GoOnly(source.ResourceID, table, e)
+	r.add(rollback.Change{Entry: e, Table: table})
+	return cmp.Or(j.CheckSize(table, image.Image{}), source.UndoLog.CheckRestorable(table, e.Before))
+}
+
+func (r *Recorder) add(c rollback.Change) {
+	j := r.journal
+	if len(r.Changes()) == 0 {
+		r.first = len(j.changes)
+	}
+	j.changes = append(j.changes, c)
+	j.size += undo.LeastSize(c.Before) + undo.LeastSize(c.After)
+	r.end = len(j.changes)
+}
+
+// assigned returns undo.Entry.Set for a table that the statement has updated.
+func (r *Recorder) assigned(table *schema.Table) []string {
+	set := []string{}
+	for _, t := range r.Targets {
+		if t.Table.Name != table.Name {
+			continue
+		}
+		if t.Statement.Conflict == sqlparse.Replace {
+			return nil
+		}
+		for _, name := range t.Statement.Set {
+			c, _ := table.Column(name)
+			set = append(set, cmp.Or(c.Name, name))
+		}
+	}
+	return set
+}

@@ -1,0 +1,82 @@
+package retry
+
+import "math"
+
+// Reason is why an attempt has failed. It is an error: code that finds one returns it, wrapped if it likes.
+type Reason uint8
+
+// Each has a row in rules.
+const (
+	// Unknown is any other failure.
+	Unknown Reason = iota
+	// SchemaChanged: a schema check has found a migration.
+	SchemaChanged
+	// RanEarly: a speculating statement has taken a snapshot before its reservation was granted.
+	RanEarly
+	// Outdated: the answer may rest on an undecided value that is gone.
+	Outdated
+	// Undecided: it may rest on one whose holder needs the transaction's locks to roll back.
+	Undecided
+	// RowsTaken: another global transaction holds or has reserved the rows.
+	RowsTaken
+	// Deadlock: the statement has lost a conflict in the database, as it may when it runs before its grant.
+	Deadlock
+	// LateRow: a row has appeared, or begun to match, after the before image.
+	LateRow
+	// RowsDiffer: the changed rows are not the imaged ones, although no late row was expected.
+	RowsDiffer
+	// ConcurrentUpdate: a writing CTE has met a row that was replaced after its snapshot, or that it had not locked.
+	ConcurrentUpdate
+	// InterleavedKeys: other transactions have taken generated keys between the statement's.
+	InterleavedKeys
+	// UnforeseenRow: an upsert's guard has stopped it at a row that is not in its before image.
+	UnforeseenRow
+	// MoreRows: a query under LockReads has found rows that it had not locked.
+	MoreRows
+
+	reasons
+)
+
+// rule says what follows a Reason.
+type rule struct {
+	// text is that of the error, for reasons that are returned as one.
+	text string
+	// limit is how often one statement runs again for it.
+	limit int
+	when  condition
+	// These say what follows for each Unit. Fail leaves the decision to the fallback of Decide.
+	statement, segment, sentSegment Next
+}
+
+type condition uint8
+
+const (
+	always condition = iota
+	// ifExplicit leaves the others to autocommit, which begins a new transaction.
+	ifExplicit
+	// ifTimeLeft asks for Situation.MayWait.
+	ifTimeLeft
+)
+
+// unlimited is for reasons that end by themselves: by a deadline, or because each attempt must get further than the last.
+const unlimited = math.MaxInt
+
+var rules = [reasons]rule{
+	// Stepwise, the statement keeps its table lock against the next migration.
+	SchemaChanged: {text: "its schema has just changed; try the transaction again", limit: 5, statement: Stepwise, segment: Again},
+	RanEarly:      {text: "the statement ran before its rows were reserved", limit: unlimited, statement: Again},
+	Outdated: {text: "the statement's answer may rest on a value that was not committed", limit: unlimited,
+		statement: Again, sentSegment: Stepwise},
+	Undecided: {text: "the statement's answer may rest on a value that is not committed", limit: unlimited, statement: Wait},
+	RowsTaken: {limit: unlimited, when: ifExplicit, statement: Wait, segment: Wait, sentSegment: Wait},
+	Deadlock:  {limit: unlimited, when: ifTimeLeft, statement: Again, segment: Again, sentSegment: Again},
+	LateRow:   {limit: 8, statement: Again, sentSegment: Stepwise},
+
+	// Only strategies run again for these.
+	ConcurrentUpdate: {limit: 19},
+	InterleavedKeys:  {limit: 1},
+	UnforeseenRow:    {text: "the INSERT met an unforeseen row", limit: unlimited},
+	MoreRows:         {limit: 9},
+}
+
+func (r Reason) Error() string { return rules[r].text }

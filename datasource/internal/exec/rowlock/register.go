@@ -1,0 +1,106 @@
+package rowlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/internal/exec/config"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// Register returns the ID of a branch that holds all locks of the journal.
+func (l *Locker) Register(ctx context.Context) (int64, error) {
+	keys := l.journal.Keys()
+	if r := l.early; r != nil && (r.keys == keys || r.err != nil) {
+		l.early = nil
+		return r.branchID, r.err
+	}
+	l.DropEarly(ctx)
+	return l.register(ctx, keys)
+}
+
+func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
+	scope := l.tx.Scope()
+	data := l.source.BranchData
+	if scope.Caller.Checked() {
+		data = ext.BranchChecked.AddTo(data)
+	}
+	err = l.askUnderLock(ctx, scope.XID, keys, func(wait time.Duration) (err error) {
+		id, err = l.source.Coordinator.RegisterBranch(ctx, rm.Registration{
+			XID: scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID,
+			LockKey: keys.String(), Shared: keys.SharedBytes(), Groups: keys.Groups(),
+			ApplicationData: data, RequestKey: l.holder(), HoldsLocks: !l.tx.Implicit(), Wait: wait,
+		})
+		return err
+	})
+	if err == nil {
+		l.requested = nil // the registration has ended them
+		scope.Caller.Registered()
+		l.source.Watch.Hold(scope.XID, keys.String())
+	}
+	l.noteBarging(err)
+	return id, err
+}
+
+// ReportFailed tells the coordinator that a branch has changed nothing. That only saves work: without the report, the
+// rollback finds no record.
+func (l *Locker) ReportFailed(ctx context.Context, branchID int64) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), config.CleanupWait)
+	defer cancel()
+	err := l.source.Coordinator.ReportBranch(ctx, rm.Report{
+		Branch: rm.Branch{XID: l.xid(), ID: branchID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID},
+		Status: protocol.BranchPhaseOneFailed,
+	})
+	if err != nil {
+		l.source.Log.Warn("a failed branch could not be reported", "xid", l.xid(), "branch", branchID, "err", err)
+	}
+}
+
+// AwaitFree returns a lock conflict if another global transaction holds one of the rows.
+func (l *Locker) AwaitFree(ctx context.Context, keys lockkey.Set) error {
+	x := l.Owner(ctx)
+	check := func() error {
+		return l.source.Coordinator.CheckLocks(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String())
+	}
+	if supported, _ := l.source.Optional.Reservations(); supported && l.tx.Scope().LocksOnly && !l.tx.Implicit() {
+		// A check that waits would queue behind reservations, whose holders may be waiting for these rows in the database.
+		if err := check(); !CanWait(err) {
+			return err
+		}
+	}
+	return l.askUnderLock(ctx, x, keys, func(wait time.Duration) error {
+		if c := l.source.Optional.HoldingAwaiter; c != nil {
+			return c.AwaitLocksHolding(ctx, x, protocol.TypeAT, l.source.ResourceID, keys.String(), wait)
+		}
+		return check()
+	})
+}
+
+// askUnderLock asks for rows that are locked in the database meanwhile. So it waits only briefly, and not for a holder that
+// rolls back, nor with the whole database locked. An implicit transaction rolls back before it waits.
+func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, ask func(wait time.Duration) error) error {
+	if l.tx.Implicit() || !l.session.Caps.RowLocks || l.timedOut != nil {
+		err := ask(0)
+		switch {
+		case !errors.Is(err, rm.ErrLockConflict):
+		case l.tx.Implicit():
+			return &Taken{err, x, keys}
+		case l.timedOut != nil:
+			return fmt.Errorf("%w; before that it %w", err, l.timedOut)
+		}
+		return err
+	}
+	return sidepool.Poller{
+		For: "global locks, with local locks held", Wait: l.source.HoldWait, Interval: l.source.LockPoll,
+		Retry: func(err error) bool {
+			conflict, ok := errors.AsType[*rm.LockConflict](err)
+			return ok && !conflict.FailFast
+		},
+	}.Do(ctx, ask)
+}

@@ -1,0 +1,131 @@
+package exec
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// try makes one attempt at a statement, or at a segment of a batch. It describes an error for the policy. stepwise means
+// that the policy has said retry.Stepwise after an earlier one.
+type try func(a *attempt.Attempt, stepwise bool) (retry.Failure, error)
+
+// run makes attempts until one succeeds, or retry.Decide gives up.
+func (t *Tx) run(ctx context.Context, try try) error {
+	var budget retry.Budget
+	var stepwise bool
+	for {
+		a := t.newAttempt()
+		a.Budget = budget
+		failure, err := try(a, stepwise)
+		if err == nil {
+			return nil
+		}
+		t.fail(err, a.Changed)
+		t.locks.DropEarly(ctx)
+
+		var d retry.Decision
+		d, budget = retry.Decide(retry.Situation{Tx: t.state, HasSavepoint: a.Savepoint != nil, MayWait: t.locks.MayWait()}, failure, a.Budget)
+		if d.Reload {
+			a.InvalidateTables()
+		}
+		if d.Next == retry.Fail {
+			return err
+		}
+		if undoErr := t.undo(ctx, a, d, err); undoErr != nil {
+			if failure.Unit != retry.Statement && (d.Undo == retry.Rewind || d.Next == retry.Stepwise) {
+				return err // no statement will run by itself to meet it again
+			}
+			return undoErr
+		}
+		stepwise = stepwise || d.Next == retry.Stepwise
+	}
+}
+
+func (t *Tx) newAttempt() *attempt.Attempt {
+	return &attempt.Attempt{Tx: attempt.Tx{State: &t.state, Session: &t.conn.session, Journal: &t.journal, Locks: &t.locks, Schema: &t.schema}}
+}
+
+// undo takes back an attempt that has ended with failure.
+func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, failure error) error {
+	switch {
+	case d.Next == retry.Wait:
+		return t.restartAndWait(ctx, failure)
+	case d.Undo == retry.Restart:
+		return t.restart(noWait)
+	case d.Undo == retry.Rewind:
+		if err := a.Savepoint.Discard(ctx); err != nil {
+			t.state.Doom(err)
+			return err
+		}
+		t.state.Recover()
+	}
+	return nil
+}
+
+// restartAndWait waits for the rows that a failure names.
+func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
+	if undecided, ok := errors.AsType[*answer.Undecided](failure); ok {
+		t.locks.Release()
+		return t.restart(undecided.Wait)
+	}
+	taken, ok := errors.AsType[*rowlock.Taken](failure)
+	if !ok {
+		return t.restart(noWait)
+	}
+	err := t.restart(func() error { return t.locks.Queue(ctx, taken.Keys) })
+	if err != nil && ctx.Err() != nil && !errors.Is(err, rm.ErrLockConflict) {
+		return errors.Join(taken.Conflict, ctx.Err()) // the rows are to blame, not the coordinator
+	}
+	return err
+}
+
+// asOneCall runs statements whose results the application gets together, and all of them again if a later one must wait
+// without the locks of the earlier ones.
+func (t *Tx) asOneCall(ctx context.Context, statements func() error) error {
+	t.answers.StartCall()
+	defer t.answers.EndCall()
+	for {
+		err := statements()
+		if !errors.Is(err, retry.Undecided) {
+			return err
+		}
+		t.state.StartOver()
+		if err := t.restartAndWait(ctx, err); err != nil {
+			t.state.Use()
+			return err
+		}
+	}
+}
+
+// answerTx is the transaction as package answer sees it.
+type answerTx struct{ t *Tx }
+
+func (a answerTx) Began() time.Time             { return a.t.began }
+func (a answerTx) Fail(err error, changed bool) { a.t.fail(err, changed) }
+
+func (a answerTx) WithoutAbort(ctx context.Context, query func() error) error {
+	return a.t.conn.withoutAbort(ctx, query)
+}
+
+func (a answerTx) EndEarly(commit bool) error {
+	t := a.t
+	t.schema.Forget()
+	t.locks.Release()
+	if commit {
+		if err := t.inner.Commit(); err != nil {
+			return wrap.NotRepeatable(err) // it may have written what needs no image
+		}
+	} else if err := t.inner.Rollback(); err != nil {
+		return err
+	}
+	t.inner = noTx
+	return nil
+}

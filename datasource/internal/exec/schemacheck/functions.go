@@ -1,0 +1,111 @@
+package schemacheck
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// Limits of a functionCache.
+const (
+	functionTTL  = 15 * time.Minute
+	maxFunctions = 4096
+)
+
+// functionCache remembers what stored functions do.
+type functionCache struct {
+	mu    sync.Mutex
+	known map[sqlparse.Call]cachedFunction
+}
+
+type cachedFunction struct {
+	dialect.Function
+	readAt time.Time
+}
+
+func (f *functionCache) clear() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	clear(f.known)
+}
+
+// Function returns what a stored function does.
+func (c *Cache) Function(ctx context.Context, s *session.Session, call sqlparse.Call) (dialect.Function, error) {
+	f := &c.functions
+	f.mu.Lock()
+	cached, found := f.known[call]
+	f.mu.Unlock()
+	if found && time.Since(cached.readAt) < functionTTL {
+		return cached.Function, nil
+	}
+	read, err := s.Dialect.Function(ctx, s.Catalog(), s.Source.Side.Try, call)
+	if err == nil && s.Source.LockReads {
+		read.Reads, err = meta.FunctionReads(ctx, s.Catalog(), s.Dialect.ID(), call)
+	}
+	if err != nil {
+		return read, fmt.Errorf("find out what the function %s does: %w", call.Name, err)
+	}
+	if read.Suspect {
+		s.Source.Warnings.WarnContext(ctx, "the function "+call.Name+" may change rows, which a rollback does not restore",
+			"remedy", "run its statements one by one, or, "+read.Remedy)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.known == nil || len(f.known) >= maxFunctions {
+		f.known = map[sqlparse.Call]cachedFunction{}
+	}
+	f.known[call] = cachedFunction{read, time.Now()}
+	return read, nil
+}
+
+// Calls is what the functions of a statement may do.
+type Calls struct {
+	// Unproven is set if only running them can tell whether they write. It is the refusal in case they do. That is so for
+	// lack of a connection, and for dynamic SQL in a plain query.
+	Unproven error
+	// Set means that they may change settings.
+	Set bool
+}
+
+// CheckCalls refuses functions that report on the previous statement, and those that change rows, even indirectly.
+// autocommit means that the statement will be a branch by itself.
+func (c *Cache) CheckCalls(ctx context.Context, s *session.Session, st *sqlparse.Statement, autocommit bool) (found Calls, _ error) {
+	for _, call := range st.Calls {
+		if instead := s.Dialect.LastStatementFunction(strings.ToLower(call.Name), autocommit); instead != "" {
+			return Calls{}, sqlparse.Refuse(call.Name+"(), which may refer to one of AT's own statements instead of the program's last one", "use "+instead)
+		}
+	}
+	var dynamic, catches bool
+	for i, calls := 0, st.Calls; i < len(calls); i++ {
+		f, err := c.Function(ctx, s, calls[i])
+		if err != nil && !errors.Is(err, sidepool.ErrUnavailable) {
+			return Calls{}, err
+		}
+		if f.Writes || f.Dynamic || err != nil {
+			found.Unproven = sqlparse.Refuse("the function "+calls[i].Name+" may change rows that are not in the images",
+				"run its statements one by one, or, "+f.Remedy)
+		}
+		dynamic = dynamic || f.Dynamic
+		catches = catches || f.Catches // a handler would take the refused write for a failure of its own
+		if f.Writes || dynamic && (catches || st.Kind != sqlparse.Read) {
+			return Calls{}, found.Unproven
+		}
+		found.Set = found.Set || f.Sets
+		for _, inner := range f.Calls {
+			if !slices.Contains(calls, inner) {
+				calls = append(slices.Clip(calls), inner)
+			}
+		}
+	}
+	return found, nil
+}

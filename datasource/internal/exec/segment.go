@@ -1,0 +1,141 @@
+package exec
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// executeSegment runs as many leading statements together as it can, and returns their results up to an error. Or it
+// runs none, and says how many must run one by one instead. That also puts an error of AT's own queries at its statement.
+func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Result, oneByOne int, _ error) {
+	batcher, ok := t.conn.session.Driver.(Batcher)
+	if !ok || !t.conn.source.Pipelining || len(batch) == 1 || t.state.Failed() {
+		return nil, 1, nil
+	}
+	t.locks.StartStatement(nil)
+	t.answers.StartStatement(batch[0].SQL)
+	earlierGrants := t.locks.Grants()
+
+	var g *strategy.Segment
+	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (_ retry.Failure, err error) {
+		results = nil
+		if stepwise {
+			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue by itself
+			return retry.Failure{}, nil
+		}
+		g = strategy.NewSegment(a, batcher)
+		err = t.planSegment(ctx, g, batch)
+		if err == nil && g.Worthwhile() {
+			results, err = t.trySegment(ctx, g, earlierGrants)
+		}
+		t.conn.session.TakeChecks()
+		if a.Changed {
+			return a.Failure(retry.SentSegment, err), err
+		}
+		return a.Failure(retry.Segment, err), err
+	})
+	if err == nil && results == nil {
+		return nil, max(len(g.Steps), 1), nil
+	}
+	t.state.Use()
+	return results, 0, err
+}
+
+// planSegment takes statements up to the first that needs round trips of its own, or is refused.
+func (t *Tx) planSegment(ctx context.Context, g *strategy.Segment, batch []Request) error {
+	for _, r := range batch {
+		added, err := t.addToSegment(ctx, g, r)
+		if err != nil && t.conn.dialect.Classify(err) != 0 { // the database has aborted the transaction
+			return err
+		}
+		if !added { // the statement reports its error when it runs by itself
+			break
+		}
+	}
+	return nil
+}
+
+func (t *Tx) addToSegment(ctx context.Context, g *strategy.Segment, r Request) (bool, error) {
+	c := t.conn
+	// Later statements are planned before it runs, so it must not change what they mean. Their rows are locked before it
+	// runs, so it must take no lock that the program means to have first.
+	if !IsPlain(c.dialect.ID(), r.SQL) || r.Parsed.ChangesSession || slices.ContainsFunc(r.Parsed.Calls, isAdvisoryLock) {
+		return false, nil
+	}
+	c.watch(r.SQL)
+	call, calls, err := c.examine(ctx, t.state.Scope(), r)
+	if err != nil || call.LocksReads || calls.Unproven != nil || calls.Set {
+		return false, err
+	}
+	return g.Add(ctx, call)
+}
+
+func isAdvisoryLock(call sqlparse.Call) bool { return strings.Contains(call.Name, "advisory") }
+
+// trySegment reserves the rows of a planned segment, runs it, and checks its answers.
+func (t *Tx) trySegment(ctx context.Context, g *strategy.Segment, earlierGrants int) ([]Result, error) {
+	g.Prepare()
+	if err := t.reserveSegment(ctx, g); err != nil {
+		return nil, err
+	}
+	results, err := g.Run(ctx)
+	if err != nil {
+		if g.Changed && len(results) < len(g.Steps) {
+			err = t.answers.CheckSegment(ctx, g.Steps[len(results):][:1], err)
+		}
+		return results, err
+	}
+	if err := t.answers.CheckSegment(ctx, g.Steps, nil); err != nil {
+		return nil, err
+	}
+	if err := g.Finish(ctx); err != nil {
+		return nil, err
+	}
+	if err := t.settleGrants(ctx, g, earlierGrants); err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// reserveSegment reserves the rows of all statements at once.
+func (t *Tx) reserveSegment(ctx context.Context, g *strategy.Segment) error {
+	if !t.locks.Queues() || t.state.Implicit() {
+		return nil
+	}
+	keys, err := g.Foresee(ctx)
+	switch {
+	case err != nil || keys.Empty():
+		return err
+	case t.locks.TriesFirst():
+		return t.locks.TryReserve(ctx, keys)
+	}
+	return t.locks.Queue(ctx, keys)
+}
+
+// settleGrants follows the statements. A first segment reserves all that it has changed, and unmatched rows are released.
+func (t *Tx) settleGrants(ctx context.Context, g *strategy.Segment, first int) error {
+	l := &t.locks
+	reservesAll := l.TriesFirst() && slices.ContainsFunc(g.Steps, (*strategy.Step).TouchesRows)
+	if reservesAll {
+		if err := l.ReserveChanged(ctx); err != nil {
+			return err
+		}
+	}
+	if !l.GrantedSince(first) {
+		return nil
+	}
+	matched := g.Matched(ctx)
+	if reservesAll {
+		matched = t.journal.Keys()
+	}
+	if l.GrantedBeyond(first, matched) {
+		l.Narrow(ctx, first, matched)
+	}
+	return nil
+}

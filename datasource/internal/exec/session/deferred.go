@@ -1,0 +1,144 @@
+package session
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/config"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+)
+
+// DeferBegin has the transaction begin with whatever is sent next. The session must have a Pipeline.
+func (s *Session) DeferBegin() { s.begin = beginDue }
+
+// BeginDue reports whether the server is not known to have begun the transaction.
+func (s *Session) BeginDue() bool { return s.begin == beginDue || s.begin == beginInDoubt }
+
+// NoteSent follows a round trip that may have begun the transaction.
+func (s *Session) NoteSent(stillDue bool) {
+	s.begin = begun
+	if stillDue {
+		s.begin = beginInDoubt
+	}
+}
+
+// Defer adds a schema check.
+func (s *Session) Defer(c Check) { s.checks = append(s.checks, c) }
+
+// Checks returns the deferred schema checks.
+func (s *Session) Checks() []Check { return s.checks }
+
+// TakeChecks removes and returns them.
+func (s *Session) TakeChecks() []Check {
+	checks := s.checks
+	s.checks = nil
+	return checks
+}
+
+func (s *Session) deferred() bool { return s.BeginDue() || len(s.checks) > 0 }
+
+// Flush sends the deferred work.
+func (s *Session) Flush(ctx context.Context) error {
+	if !s.deferred() {
+		return nil
+	}
+	_, err := s.carry(ctx, false, nil)
+	return err
+}
+
+// Carry runs queries that lock the tables under check, along with the deferred work if it can. With writes, the last one
+// is the application's own change.
+func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
+	// A query that was made for a stale schema may fail. Where that aborts the transaction, it must be able to restart.
+	if p := s.Pipeline(); s.deferred() && (s.Caps.ErrorAborts && !s.tx.state.Restartable() || p != nil && !accepts(p, queries)) {
+		if err := s.Flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return s.carry(ctx, writes, queries)
+}
+
+// carry sends queries with the deferred work. A probe follows the statement that locks its table, so no DDL can come
+// between the probe and the end of the transaction.
+func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
+	checks := s.TakeChecks()
+	var batch []dialect.Statement
+	for _, c := range checks {
+		if c.Probe.Lock != "" && !writes && (len(queries) == 0 || !c.Probe.ImageLocks) {
+			batch = append(batch, dialect.Statement{SQL: c.Probe.Lock})
+		}
+	}
+	first := len(batch)
+	batch = append(batch, queries...)
+	for _, c := range checks {
+		for _, query := range c.Probe.Queries {
+			batch = append(batch, dialect.Statement{SQL: query})
+		}
+	}
+	answers, err := s.send(ctx, batch)
+	if err != nil {
+		return nil, err
+	}
+	if err := Confirm(ctx, checks, answers[first+len(queries):]); err != nil {
+		return nil, err
+	}
+	return answers[first : first+len(queries)], nil
+}
+
+// Confirm judges checks by answers that begin with those to their probes.
+func Confirm(ctx context.Context, checks []Check, answers [][][]any) error {
+	for _, c := range checks {
+		if err := c.Confirm(ctx, answers[:len(c.Probe.Queries)]); err != nil {
+			return err
+		}
+		answers = answers[len(c.Probe.Queries):]
+	}
+	return nil
+}
+
+// send runs a batch in as few round trips as the connection allows.
+func (s *Session) send(ctx context.Context, batch []dialect.Statement) (answers [][][]any, err error) {
+	batch = slices.Clone(batch)
+	for i := range batch {
+		batch[i].SQL = s.OwnText(batch[i].SQL)
+	}
+	p := s.Pipeline()
+	together := p != nil && (s.BeginDue() || len(batch) > 1) && accepts(p, batch)
+	if together {
+		answers, err = p.Queries(ctx, s.BeginDue(), batch)
+	} else if s.BeginDue() {
+		_, err = p.Queries(ctx, true, nil)
+	}
+	// After an error BEGIN is sent again, as it may be what failed. Nothing has been changed that this could commit.
+	s.NoteSent(s.BeginDue() && err != nil)
+	for i := 0; i < len(batch) && !together && err == nil; i++ {
+		var rows [][]any
+		rows, err = s.Driver.Query(ctx, batch[i].SQL, batch[i].Args...)
+		answers = append(answers, rows)
+	}
+	return answers, err
+}
+
+// End ends a transaction whose BEGIN was deferred. COMMIT may take as long as the caller allows, since a server may wait
+// for its replicas. ROLLBACK must run even after that.
+func (s *Session) End(ctx context.Context, statement string) error {
+	if s.begin == beginDue || s.begin == notDeferred {
+		s.begin = notDeferred
+		return nil
+	}
+	s.begin = begun
+	if statement == "ROLLBACK" {
+		caller := ctx
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(context.WithoutCancel(ctx))
+		defer cancel()
+		defer context.AfterFunc(caller, func() { time.AfterFunc(config.CleanupWait, cancel) })()
+	}
+	return s.Pipeline().End(ctx, statement)
+}
+
+func accepts(p pipeline.Pipeline, batch []dialect.Statement) bool {
+	return !slices.ContainsFunc(batch, func(s dialect.Statement) bool { return !p.Accepts(s) })
+}

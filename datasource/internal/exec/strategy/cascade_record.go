@@ -1,0 +1,121 @@
+package strategy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// record records what became of the rows, and locks those that have got other keys.
+func (c *cascade) record(ctx context.Context) error {
+	if err := c.recordRows(ctx); err != nil {
+		return err
+	}
+	return c.lockRekeyed(ctx)
+}
+
+// recordRows records the farthest first, since a rollback begins at the end. Rekeyed rows are
+// recorded as deleted: they get their keys back when their parents are restored.
+func (c *cascade) recordRows(ctx context.Context) error {
+	recorder := &c.step.recorder
+	c.step.secured = c.secured
+	var deleted []rowSet
+	for _, set := range slices.Backward(c.sets) {
+		after, err := readAfter(ctx, c.step, set.table, set.rows)
+		if err != nil {
+			return err
+		}
+		d, err := compare(set.table, set.rows, after)
+		if err != nil {
+			return err
+		}
+		if c.updates {
+			err = recorder.Record(set.table, d.gone, image.Image{})
+		} else {
+			deleted = append(deleted, rowSet{table: set.table, rows: d.gone})
+		}
+		if err := cmp.Or(err, c.checkRestorable(set.table, d), recorder.Record(set.table, d.was, d.is)); err != nil {
+			return err
+		}
+	}
+	for _, set := range deleted {
+		if err := recorder.Record(set.table, set.rows, image.Image{}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkRestorable refuses what a rollback could not reverse. Only keys that have acted count, because ORMs set columns
+// to the values that they have.
+func (c *cascade) checkRestorable(table *schema.Table, d difference) error {
+	refuse := func(why string) error {
+		return sqlparse.Refuse("foreign keys change rows of table "+table.Name+", and "+why, "change or delete those rows first")
+	}
+	cascades := map[bool]bool{}
+	for _, e := range c.edges {
+		acted := e.rekeys() && len(d.gone.Rows) > 0 || differ(d.was, d.is, e.key.Columns)
+		if e.child.table.FullName() != table.FullName() || !acted {
+			continue
+		}
+		action := e.key.OnUpdate
+		if e.parent.updated == nil {
+			action = e.key.OnDelete
+		}
+		if action == schema.SetDefault && e.rekeys() {
+			return refuse("SET DEFAULT gives them another primary key")
+		}
+		cascades[action == schema.Cascade] = true
+	}
+	if c.updates && len(cascades) > 1 { // a rollback would find them neither as before nor as after
+		return refuse("one key cascades while another takes their references away")
+	}
+	return nil
+}
+
+// differ reports whether a row has other values in one of the columns. The images have the same rows in the same order.
+func differ(was, is image.Image, columns []string) bool {
+	for i, row := range was.Rows {
+		for _, column := range columns {
+			before, _ := row.Field(column)
+			if after, _ := is.Rows[i].Field(column); !image.Equal(before.Value, after.Value) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// lockRekeyed locks rows under the primary keys that foreign keys have given them.
+func (c *cascade) lockRekeyed(ctx context.Context) error {
+	edges := c.edges
+	for len(edges) > 0 && !edges[len(edges)-1].rekeys() {
+		edges = edges[:len(edges)-1]
+	}
+	if len(edges) == 0 {
+		return nil
+	}
+	own := edges[0].parent // the statement's rows, which have kept their keys
+	after, err := readAfter(ctx, c.step, own.table, own.rows)
+	if err != nil {
+		return err
+	}
+	now := map[string]image.Image{own.id(): after}
+	for _, e := range edges {
+		child := e.child.table
+		rows, err := c.step.Reader.Referring(ctx, e.parent.table, now[e.parent.id()], e.key, child, image.Columns(child))
+		if err == nil && e.rekeys() {
+			err = c.step.Journal.Locks.Add(child, rows)
+		}
+		if err != nil {
+			return fmt.Errorf("rows of table %s that got another primary key: %w", child.Name, err)
+		}
+		now[e.child.id()] = image.Image{Table: rows.Table, Rows: append(now[e.child.id()].Rows, rows.Rows...)}
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package strategy
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+const remedyOwnDelete = "run the DELETE as a statement of its own"
+
+// recordCTE records what the writers and their foreign keys have changed.
+func recordCTE(ctx context.Context, s *Step, writers []*cteWriter) error {
+	if slices.ContainsFunc(writers, func(w *cteWriter) bool { return w.cascade != nil && len(w.locked.Rows) > 0 }) {
+		return recordCascadingCTE(ctx, s, writers)
+	}
+	for _, w := range writers {
+		for _, c := range w.changes {
+			if err := s.recorder.Record(w.Table, c.before, c.after); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// recordCascadingCTE orders the changes for a rollback, which begins at the end: it frees the keys of deleted rows,
+// restores these, points references back at them, and only then deletes the other new rows.
+func recordCascadingCTE(ctx context.Context, s *Step, writers []*cteWriter) error {
+	all, err := mergeCTECascades(s, writers)
+	if err != nil {
+		return err
+	}
+	for _, w := range writers {
+		if err := cmp.Or(w.reread(ctx, s), w.checkReplacement(ctx, s, writers)); err != nil {
+			return err
+		}
+	}
+	for _, w := range writers {
+		inserted := &w.changes[sqlparse.Insert].after
+		fresh := image.Image{}
+		if len(w.Table.PrimaryKey) == 0 {
+			continue
+		}
+		*inserted, fresh, err = image.Split(w.Table, *inserted, changedRows(writers, w.Table))
+		if err != nil {
+			return err
+		}
+		if err := s.recorder.Record(w.Table, image.Image{}, fresh); err != nil {
+			return err
+		}
+	}
+	record := func(kind sqlparse.Kind) (err error) {
+		for _, w := range writers {
+			err = cmp.Or(err, s.recorder.Record(w.Table, w.changes[kind].before, w.changes[kind].after))
+		}
+		return err
+	}
+	err = cmp.Or(record(sqlparse.Update), all.recordRows(ctx), record(sqlparse.Delete), record(sqlparse.Insert))
+	for _, w := range writers {
+		if err == nil && w.cascade != nil {
+			err = w.cascade.lockRekeyed(ctx)
+		}
+	}
+	return err
+}
+
+// mergeCTECascades leaves out the rows that a writer has changed itself. It adds the locked rows that no writer has
+// chosen after all, since a foreign key may still have reached them.
+func mergeCTECascades(s *Step, writers []*cteWriter) (all *cascade, err error) {
+	all = &cascade{step: s}
+	for _, w := range writers {
+		if w.cascade == nil {
+			continue
+		}
+		all.edges = append(all.edges, w.cascade.edges...)
+		all.secured = append(all.secured, w.cascade.secured...)
+		for _, set := range append([]rowSet{{table: w.Table, rows: w.locked}}, w.cascade.sets...) {
+			set.rows, err = without(set.table, set.rows, changedRows(writers, set.table))
+			if err != nil {
+				return nil, err
+			}
+			all.add(set)
+		}
+	}
+	return all, nil
+}
+
+// changedRows returns the rows of a table that the writers have updated or deleted.
+func changedRows(writers []*cteWriter, table *schema.Table) (rows image.Image) {
+	for _, w := range writers {
+		if plan.ShareRows(w.Table, table) {
+			rows.Rows = slices.Concat(rows.Rows, w.changes[sqlparse.Update].before.Rows, w.changes[sqlparse.Delete].before.Rows)
+		}
+	}
+	return rows
+}
+
+// reread brings the after images up to date, since foreign keys act after RETURNING. The statement may have moved
+// these rows into the cascade's way, so what refers to them is unknown, and the cascade must end there.
+func (w *cteWriter) reread(ctx context.Context, s *Step) error {
+	if reached, err := w.refersTo(ctx, s, s.Unseen.Tables, true); err != nil || !reached {
+		return err
+	}
+	refusal := sqlparse.Refuse("table "+w.Table.Name+": the statement writes rows that its own DELETE may then reach by a foreign key", remedyOwnDelete)
+	for kind := range w.changes {
+		after := &w.changes[kind].after
+		if len(after.Rows) > 0 && len(w.Table.PrimaryKey) == 0 {
+			return refusal
+		}
+		now, err := readAfter(ctx, s, w.Table, *after)
+		if err != nil {
+			return err
+		}
+		d, err := compare(w.Table, *after, now)
+		if err != nil {
+			return err
+		}
+		if len(d.gone.Rows) > 0 || slices.ContainsFunc(w.Table.Columns, func(c schema.Column) bool {
+			return len(w.Table.Cascades([]string{c.Name})) > 0 && differ(d.was, d.is, []string{c.Name})
+		}) {
+			return refusal
+		}
+		*after, err = image.Matching(w.Table, now, *after)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkReplacement refuses references to new rows that may have the unique values of deleted ones. A rollback could
+// neither restore the old rows first, nor delete the new ones.
+func (w *cteWriter) checkReplacement(ctx context.Context, s *Step, writers []*cteWriter) error {
+	var replaced []*schema.Table
+	for _, other := range writers {
+		if other != w && len(other.changes[sqlparse.Insert].after.Rows) > 0 && slices.ContainsFunc(writers, func(d *cteWriter) bool {
+			return d.Updated() == nil && plan.ShareRows(d.Table, other.Table)
+		}) {
+			replaced = append(replaced, other.Table)
+		}
+	}
+	refers, err := w.refersTo(ctx, s, replaced, false)
+	if refers {
+		return sqlparse.Refuse("table "+w.Table.Name+": the statement writes rows that may refer to others which it replaces", remedyOwnDelete)
+	}
+	return err
+}
+
+// refersTo reports whether the writer has inserted or updated rows of a table with a foreign key to one of parents.
+func (w *cteWriter) refersTo(ctx context.Context, s *Step, parents []*schema.Table, withAction bool) (bool, error) {
+	if len(w.changes[sqlparse.Insert].after.Rows)+len(w.changes[sqlparse.Update].after.Rows) == 0 {
+		return false, nil
+	}
+	for _, parent := range parents {
+		for _, key := range parent.References {
+			switch {
+			case withAction && key.OnDelete == schema.NoAction && key.OnUpdate == schema.NoAction:
+			case schema.FullName(key.Schema, key.Table) == w.Table.FullName():
+				return true, nil
+			case w.Table.Partitioned || w.Table.Root != "": // the key may belong to another level of the partitions
+				if child, err := s.lookupChild(ctx, key); err != nil || plan.ShareRows(child, w.Table) {
+					return err == nil, err
+				}
+			}
+		}
+	}
+	return false, nil
+}

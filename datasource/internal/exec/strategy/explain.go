@@ -1,0 +1,65 @@
+package strategy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// CascadeNotes describes the refusals that depend on whether any rows refer to those of the statement.
+func (s *Step) CascadeNotes(ctx context.Context) (notes []string) {
+	if !plan.Writes(s.Statement) {
+		return nil
+	}
+	lookup := func(key schema.Reference) (*schema.Table, error) { return s.lookupChild(ctx, key) }
+	for _, t := range s.Targets {
+		for _, r := range plan.CascadeRefusals(t.Table, t.Updated(), lookup) {
+			notes = append(notes, fmt.Sprintf("it is refused if it cascades to rows of %s: %v", r.Table, r.Err))
+		}
+	}
+	return notes
+}
+
+// RoundTrips describes those of the plan's steps in autocommit mode.
+func (s *Step) RoundTrips(steps []plan.Step) []string {
+	trips := roundTrips(s, steps)
+	if len(s.Conflicts) > 0 && s.guardable() {
+		return slices.Insert(trips, 0, "look for existing rows, on another connection")
+	}
+	return trips
+}
+
+// roundTrips surrounds the steps of a plan with their transaction, and combines them as the session does.
+func roundTrips(s *Step, steps []plan.Step) (trips []string) {
+	for _, each := range steps {
+		trips = append(trips, each.Name)
+	}
+	if !plan.Protected(s.Statement) {
+		return trips
+	}
+	head := []string{"BEGIN"}
+	tail := []string{"COMMIT"}
+	if plan.Writes(s.Statement) {
+		head = append(head, "schema check")
+		tail = []string{"undo record", "COMMIT"}
+	}
+	if s.Session.Pipeline() == nil {
+		return slices.Concat(head, trips, tail)
+	}
+	if _, ok := newOneTrip(s); ok {
+		return []string{strings.Join(append(head, trips...), " + "), strings.Join(tail, " + ")}
+	}
+	n := 0
+	for n < len(steps) && steps[n].Pipelined {
+		n++
+	}
+	first := []string{strings.Join(append(head, trips[:n]...), " + ")}
+	if debit, _ := s.Debit(); debit && n > 0 {
+		first = []string{strings.Join(head, " + "), strings.Join(trips[:n], " + ")}
+	}
+	return slices.Concat(first, trips[n:], []string{strings.Join(tail, " + ")})
+}

@@ -1,0 +1,97 @@
+package strategy
+
+import (
+	"context"
+	"fmt"
+	"hash/fnv"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+)
+
+func keylessReturning(ctx context.Context, s *Step) (session.Result, error) {
+	out, err := s.send(ctx, s.returningKeyless())
+	if err != nil {
+		return session.Result{}, err
+	}
+	after, err := s.recordKeyless(out.Extra)
+	if err != nil {
+		return session.Result{}, err
+	}
+	return withOwnInsertID(ctx, s, out, after)
+}
+
+// returningKeyless is the INSERT with the columns that recordKeyless takes.
+func (s *Step) returningKeyless() session.Command {
+	columns := image.Columns(s.Targets[0].Table)
+	return s.extended(s.dialect.SelectList("", columns), len(columns))
+}
+
+func (s *Step) recordKeyless(rows [][]any) (image.Image, error) {
+	table := s.Targets[0].Table
+	after, err := s.Reader.Decode(table, image.Columns(table), rows, 0)
+	if err == nil {
+		err = s.recorder.Record(table, image.Image{}, after)
+	}
+	return after, err
+}
+
+// withOwnInsertID is withInsertID for an INSERT to which AT may have added RETURNING. With AutoIncrement, that would have
+// reported a value of its own rows or 0, and not what an earlier statement has generated.
+func withOwnInsertID(ctx context.Context, s *Step, out outcome, after image.Image) (session.Result, error) {
+	if s.Statement.Returns || !s.caps.AutoIncrement {
+		return withInsertID(ctx, s, out)
+	}
+	id := "0"
+	for _, c := range s.Targets[0].Table.Columns {
+		if c.AutoIncrement && len(after.Rows) > 0 {
+			f, _ := after.Rows[0].Field(c.Name)
+			id = dialect.Text(f.Value)
+		}
+	}
+	out.Summary = inserted{session.Affected(out.count), id}
+	return out.Result, nil
+}
+
+func keylessPredicted(ctx context.Context, s *Step) (session.Result, error) {
+	t := s.Targets[0]
+	predictor := s.dialect.(dialect.RowPredictor)
+	columns := t.StoredColumns()
+	rows := s.Keys
+	strict, err := predictor.PredictRows(ctx, s.Session, t.Table, columns, rows)
+	if err != nil {
+		return session.Result{}, err
+	}
+	// A prepared statement may convert arguments to the types that they had the last time, so each mix gets its own.
+	types := fnv.New64a()
+	for _, arg := range s.Args {
+		_, _ = fmt.Fprintf(types, "%T,", arg) // a hash takes everything
+	}
+	s.Request.SQL = fmt.Sprintf("/* %x */ %s", types.Sum64(), s.Request.SQL)
+	out, err := s.run(ctx)
+	if err != nil {
+		return session.Result{}, err
+	}
+	if !strict || t.Statement.Conflict != 0 {
+		if warning, err := predictor.Adjusted(ctx, s.Session); err != nil {
+			return session.Result{}, err
+		} else if warning != "" || out.count != len(rows) {
+			return session.Result{}, keyUnknown(t.Table, "it has none, and the rows were not stored as given (%s); pass values that fit", warning)
+		}
+	}
+	if s.Generated >= 0 {
+		first, distance, err := generatedKeys(ctx, s, out, len(rows))
+		if err != nil {
+			return session.Result{}, keyUnknown(t.Table, "%w", err)
+		}
+		for i, row := range rows {
+			row[s.Generated] = first + int64(i)*distance
+		}
+	}
+	after, err := s.Reader.Decode(t.Table, columns, rows, 0)
+	if err != nil {
+		return session.Result{}, err
+	}
+	return out.Result, s.recorder.Record(t.Table, image.Image{}, after)
+}

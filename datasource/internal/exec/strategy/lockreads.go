@@ -1,0 +1,264 @@
+package strategy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// maxReadRows bounds the rows that one SELECT may lock.
+const maxReadRows = 100_000
+
+var (
+	errUnlockableRead = errors.New("under LockReads a query must lock its rows")
+	errMoreRows       = unlockable(fmt.Errorf("%w: it finds other rows each time that it runs", rm.ErrLockConflict))
+)
+
+// ExplainRead says what to do about an error that a query might not have had without its locks.
+func ExplainRead(d dialect.Dialect, err error) error {
+	switch class := d.Classify(err); {
+	case class.Is(dialect.Deadlock) && !class.Is(dialect.Victim):
+		return fmt.Errorf("%w: a row has changed since the local transaction's snapshot: %w", rm.ErrLockConflict, err)
+	case plan.IsRefusal(err), errors.Is(err, image.ErrUnlockable), class.Is(dialect.Denied), sqlerr.ReadOnly(err):
+		return unlockable(err)
+	}
+	return err
+}
+
+func unlockable(err error) error {
+	if errors.Is(err, errUnlockableRead) {
+		return err
+	}
+	return fmt.Errorf("%w: %w; if it may see changes that are rolled back later, give it a context of datasource.AllowDirty", errUnlockableRead, err)
+}
+
+// Selection is one planned SELECT of a query.
+type Selection struct {
+	*Step
+	sqlparse.Select
+	// Rows are those of each target that it has found last.
+	Rows []image.Image
+}
+
+// MissAwaiter waits for the holders of the rows that a statement names, of which a read without locks has found only
+// some. It reports whether it has waited.
+type MissAwaiter func(ctx context.Context, s *Step, t plan.Target, found int) bool
+
+// LockReads runs a query, and returns its result once the global transaction holds all rows that it was made of. Of a
+// statement that writes, it only locks the rows that its queries read.
+func (s *Step) LockReads(ctx context.Context, awaitMiss MissAwaiter) (session.Result, error) {
+	selections, err := planSelections(ctx, s)
+	if err != nil || len(selections) == 0 && plan.Writes(s.Statement) {
+		return session.Result{}, err
+	}
+	if len(selections) == 0 {
+		return direct(ctx, s)
+	}
+	s.Selections = selections
+	clause, locksAll := s.readClause(selections)
+	locks := s.Session.Source.EmptyLocks
+	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
+		if err := s.queueForRead(ctx, selections, &locks, locksAll, awaitMiss); err != nil {
+			return session.Result{}, err
+		}
+	}
+	found := s.Session.Source.EmptyLocks
+	for {
+		before, _ := found.Size()
+		result, err := s.runRead(ctx, selections, clause, locksAll)
+		for _, sel := range selections {
+			err = cmp.Or(err, sel.addTo(&found), sel.addTo(&locks))
+		}
+		if err == nil {
+			err = s.acquire(ctx, &locks, clause != "")
+		}
+		if after, _ := found.Size(); err != nil || locksAll || after == before {
+			return result, err
+		}
+		for _, sel := range selections {
+			for i, t := range sel.Targets {
+				if _, err := s.Reader.Current(ctx, t.Table, sel.Rows[i]); err != nil {
+					return session.Result{}, err
+				}
+			}
+		}
+		if err := s.Rerun(ctx, retry.MoreRows, errMoreRows, nil); err != nil {
+			return session.Result{}, err
+		}
+	}
+}
+
+// planSelections leaves out those of temporary tables.
+func planSelections(ctx context.Context, s *Step) (all []*Selection, err error) {
+	for _, sel := range s.Statement.Reads.Selects {
+		part := NewStep(s.Attempt, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
+		part.Statement = sel.Keys
+		err := part.MakePlan(ctx)
+		temporary := part.Strategy == plan.Direct && len(part.Targets) == 0
+		if err == nil && !temporary && (part.Strategy == plan.Direct || len(part.Targets) < len(sel.Tables)) {
+			err = sqlparse.Refuse("a query of a table or view without a primary key, in the SELECT from "+sel.Keys.Table, "add one")
+		}
+		s.RefusedByCache = err != nil
+		if err != nil {
+			return nil, err
+		}
+		if !temporary {
+			all = append(all, &Selection{Step: part, Select: sel})
+		}
+	}
+	return all, nil
+}
+
+// readClause returns the query's locking clause, and whether the database then locks all of its rows as it reads them.
+func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool) {
+	if !s.caps.RowLocks {
+		return "", true
+	}
+	first := selections[0]
+	simple := len(selections) == 1 && first.Inline && first.Keys.Joined == nil && first.Targets[0].View == nil && !first.Targets[0].Table.Policies
+	locksAll = s.caps.ScanLocks || simple
+	if own := s.Statement.Reads.Lock; own != "" {
+		return " " + own, locksAll && s.Statement.Lock.Strength != sqlparse.ForKeyShare // which admits updates
+	}
+	if locksAll {
+		clause = s.dialect.ForUpdate(dialect.LockValues, "")
+	}
+	return clause, locksAll
+}
+
+// queueForRead locks the rows that the query names by key. A transaction that cannot restart
+// also queues for the others, before the query takes those.
+func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, awaitMiss MissAwaiter) error {
+	guessed := s.Session.Source.EmptyLocks
+	for _, sel := range selections {
+		rows := sel.KnownRows()
+		err := known.Add(sel.Targets[0].Table, rows)
+		if err == nil && len(rows.Rows) == 0 && sel.Repeatable() && locksAll && s.queuesInPlace() {
+			err = cmp.Or(sel.peek(ctx, awaitMiss), sel.addTo(&guessed))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := s.acquire(ctx, known, false); err != nil || guessed.Empty() {
+		return err
+	}
+	return s.Locks.Queue(ctx, s.Locks.NotHeld(lockkey.Exclusive(guessed.String())))
+}
+
+// Repeatable reports whether Find may run once more. A function may not be safe to repeat, and the rows of a view are
+// found under lock.
+func (sel *Selection) Repeatable() bool {
+	return (!sel.Inline || len(sel.Request.Parsed.Calls) == 0) && sel.Targets[0].View == nil
+}
+
+// peek finds the rows without locking them.
+func (sel *Selection) peek(ctx context.Context, awaitMiss MissAwaiter) error {
+	read := func(query dialect.Statement) ([][]any, error) { return sel.Session.ReadUnlocked(ctx, query) }
+	err := sel.Find(ctx, read)
+	if err == nil && sel.caps.ScanLocks && awaitMiss(ctx, sel.Step, sel.Targets[0], len(sel.Rows[0].Rows)) {
+		return sel.Find(ctx, read)
+	}
+	return err
+}
+
+// queuesInPlace reports whether the transaction waits for a grant with the row locks of its earlier statements.
+func (s *Step) queuesInPlace() bool { return s.Locks.QueuesInPlace() && s.caps.RowLocks }
+
+// acquire gets global locks. It does not queue for rows that are locked in the database: their holder may roll back.
+func (s *Step) acquire(ctx context.Context, locks *image.Locks, lockedLocally bool) error {
+	s.lockedByRead = lockkey.Exclusive(locks.String())
+	keys := s.Locks.NotHeld(s.lockedByRead)
+	if keys.Empty() {
+		return nil
+	}
+	reserve := s.Locks.TryReserve
+	if s.queuesInPlace() && !lockedLocally {
+		reserve = s.Locks.Queue
+	}
+	if err := reserve(ctx, keys); err != nil {
+		return err
+	}
+	return s.Locks.Acquire(ctx, keys)
+}
+
+// runRead runs the query, and finds the rows of its selections. Further queries follow it, as earlier ones might find fewer.
+func (s *Step) runRead(ctx context.Context, selections []*Selection, clause string, locksAll bool) (_ session.Result, err error) {
+	var out outcome
+	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
+		sel := selections[i]
+		locking := *selections[i].Keys
+		locking.Tail += clause
+		sel.Statement = &locking
+		out, sel.Rows, err = runReturningKeys(ctx, sel.Step)
+	} else if !plan.Writes(s.Statement) {
+		text := s.Statement.Reads.Text
+		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" { // MySQL refuses a second clause for one table
+			text += clause
+		}
+		out, err = s.send(ctx, session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer})
+	}
+	if !locksAll {
+		clause = ""
+	}
+	for _, sel := range selections {
+		if err == nil && !sel.Inline {
+			err = sel.Find(ctx, func(query dialect.Statement) ([][]any, error) {
+				return s.Session.Query(ctx, query.SQL+clause, query.Args...)
+			})
+			if err != nil && ctx.Err() == nil && !s.dialect.Classify(err).Is(dialect.Deadlock) {
+				err = unlockable(fmt.Errorf("select the keys of %s without the rest of the query: %w", sel.Keys.Table, err))
+			}
+		}
+	}
+	return out.Result, err
+}
+
+// Find selects the keys of each target.
+func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([][]any, error)) error {
+	sel.Rows = make([]image.Image, len(sel.Targets))
+	for i, t := range sel.Targets {
+		columns := rowread.KeyColumns(t.Named())
+		text := sel.Keys.Head + sel.dialect.SelectList(t.Statement.Qualifier(), columns) + sel.Keys.Tail
+		query := dialect.Statement{SQL: text, Args: sel.Args}
+		if !sel.Inline {
+			query = sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxReadRows+1)).Statement
+		}
+		values, err := read(query)
+		err = cmp.Or(err, checkReadSize(t, len(values)))
+		if err == nil && len(values) > 0 {
+			sel.Rows[i], err = decodeTarget(ctx, sel.Step, t, columns, values, len(values[0])-len(columns))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (sel *Selection) addTo(locks *image.Locks) (err error) {
+	for i, rows := range sel.Rows {
+		err = cmp.Or(err, checkReadSize(sel.Targets[i], len(rows.Rows)), locks.Add(sel.Targets[i].Table, rows))
+	}
+	return err
+}
+
+func checkReadSize(t plan.Target, rows int) error {
+	if rows <= maxReadRows {
+		return nil
+	}
+	return sqlparse.Refuse(fmt.Sprintf("a query of more than %d rows of table %s", maxReadRows, t.Table.Name), "narrow its WHERE")
+}

@@ -1,0 +1,79 @@
+package strategy
+
+import (
+	"context"
+	"errors"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// resolve looks up the relations that the statement's plan depends on.
+func (s *Step) resolve(ctx context.Context) (map[plan.Name]plan.Relation, error) {
+	names := plan.Names(s.Statement)
+	relations := make(map[plan.Name]plan.Relation, len(names))
+	for _, name := range names {
+		r, err := s.relation(ctx, name)
+		if err == nil && len(names) == 1 && errors.Is(r.Err, meta.ErrNotATable) {
+			r.View, err = s.view(ctx, name)
+			if r.View != nil {
+				base := plan.Name{Schema: r.View.Schema, Table: r.View.Table}
+				relations[base], err = s.relation(ctx, base)
+			}
+		}
+		if err != nil {
+			return nil, err
+		}
+		relations[name] = r
+	}
+	return relations, nil
+}
+
+// relation leaves it to the planner whether an unusable table matters: a join may only read it.
+func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, err error) {
+	if s.Session.HasTemporary() {
+		r.Temporary, err = s.dialect.IsTemporary(ctx, s.Session, name.Schema, name.Table)
+		if err != nil || r.Temporary {
+			return r, err
+		}
+	}
+	path, err := s.Session.ReadPath(ctx)
+	if err != nil && !(s.LocksOnly && errors.Is(err, sqlparse.ErrUnsupported)) { // which has no undo record to lose
+		return r, err
+	}
+	r.Table, r.Err = s.Lookup(ctx, path, name)
+	if plan.IsRefusal(r.Err) || s.dialect.Classify(r.Err).Is(dialect.Denied) && !s.caps.ErrorAborts {
+		return r, nil
+	}
+	return r, r.Err
+}
+
+// view returns nil unless the name is that of an updatable view of one table.
+func (s *Step) view(ctx context.Context, name plan.Name) (*sqlparse.View, error) {
+	query, err := meta.ViewQuery(ctx, s.Session.Catalog(), s.dialect.ID(), name.Schema, name.Table)
+	if err != nil || query == "" {
+		return nil, err
+	}
+	if s.LocksReads && !plan.Writes(s.Statement) {
+		if reads, err := sqlparse.ReadsOf(s.dialect.ID(), 0, query, sqlparse.Read); err != nil || len(reads.Selects) > 1 {
+			return nil, sqlparse.Refuse("a query of the view "+name.Table+", which has subqueries", "read its tables")
+		}
+	}
+	view, ok, err := sqlparse.ReadView(s.dialect.ID(), query)
+	if err != nil || !ok {
+		return nil, err
+	}
+	return &view, nil
+}
+
+// verify has the schema of a target checked. Work that takes no images may lack the privileges for the check's lock,
+// which shows as a hazard. The next statement then reads the table again.
+func (s *Step) verify(t plan.Target) {
+	if (s.Strategy == plan.Direct || s.Strategy == plan.CheckThenRun) && len(t.Table.Hazards) > 0 {
+		s.dialect.Tables().Invalidate(t.Statement.Schema, t.Statement.Table)
+		return
+	}
+	s.Verify(t.Table, t.Updated())
+}

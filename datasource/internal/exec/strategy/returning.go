@@ -1,0 +1,181 @@
+package strategy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+)
+
+// originColumns counts those of ImageReturner.RowOrigin.
+const originColumns = 2
+
+// returning runs an INSERT, UPDATE or DELETE that answers with the rows it changed: deleted ones as they were, others as
+// they are now.
+func returning(ctx context.Context, s *Step) (_ session.Result, err error) {
+	t := s.Targets[0]
+	b := before{Target: t, cascade: &cascade{step: s}}
+	s.ExpectsLateRows = s.Strategy == plan.PipelinedImage
+	if s.ExpectsLateRows && !s.State.Restartable() && s.isConditional() {
+		s.Strategy = plan.ImageReturning // the image shows whether the statement needs a savepoint
+	}
+	if s.Strategy == plan.ImageReturning {
+		b, err = readBefore(ctx, s, t)
+		if err != nil {
+			return session.Result{}, err
+		}
+	}
+	out, returned, err := runReturningImages(ctx, s, &b)
+	if err != nil {
+		return session.Result{}, err
+	}
+	return out.Result, recordReturned(ctx, s, b, returned)
+}
+
+func recordReturned(ctx context.Context, s *Step, b before, returned image.Image) (err error) {
+	t := b.Target
+	old := image.Image{}
+	now := returned
+	if s.Statement.Kind == sqlparse.Update || len(t.Cascades()) > 0 {
+		old, err = image.Matching(t.Table, b.rows, returned)
+		if errors.Is(err, image.ErrNoRow) {
+			err = fmt.Errorf("%w: %w", journal.ErrRowsMoved, err)
+		}
+	}
+	if s.Statement.Kind == sqlparse.Delete {
+		old = returned
+		now = image.Image{}
+	}
+	if err == nil {
+		err = b.cascade.record(ctx)
+	}
+	if err == nil {
+		err = s.recorder.Record(t.Table, old, now)
+	}
+	return err
+}
+
+// returningImages is the statement with the columns of its images, and RowOrigin at the end.
+func (s *Step) returningImages(table *schema.Table) session.Command {
+	columns := image.Columns(table)
+	name := s.Statement.Qualifier()
+	list := s.dialect.SelectList(name, columns)
+	n := len(columns)
+	if s.returnsOld() {
+		list = list + ", " + s.dialect.SelectList("old", columns)
+		n = 2 * n
+	}
+	return s.extended(list+", "+s.returner().RowOrigin(table, name), n+originColumns)
+}
+
+func (s *Step) returnsOld() bool {
+	return s.Strategy == plan.Returning && s.Statement.Kind == sqlparse.Update
+}
+
+// decodeReturned converts AT's columns of returningImages. If the before image is among them, that is stored in b.
+func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
+	columns := image.Columns(b.Table)
+	if len(rows) > 0 {
+		err = checkOrigin(b.Table, rows, len(rows[0])-originColumns)
+	}
+	if err == nil && s.returnsOld() {
+		b.rows, err = s.Reader.Decode(b.Table, columns, rows, len(columns))
+	}
+	if err != nil {
+		return image.Image{}, err
+	}
+	return s.Reader.Decode(b.Table, columns, rows, 0)
+}
+
+// runReturningImages runs returningImages. If the before image comes with it, that is stored in b.
+func runReturningImages(ctx context.Context, s *Step, b *before) (out outcome, returned image.Image, err error) {
+	cmd := s.returningImages(b.Table)
+	if s.Statement.Returns || s.Strategy != plan.Returning && s.Strategy != plan.PipelinedImage {
+		out, err = s.send(ctx, cmd)
+	} else {
+		out, err = runPipelined(ctx, s, b, cmd.Statement)
+	}
+	if err == nil {
+		returned, err = s.decodeReturned(b, out.Extra)
+	}
+	if err == nil && b.cascade.selfUpdates && s.Statement.Kind != sqlparse.Delete { // foreign keys have acted since
+		returned, err = readAfter(ctx, s, b.Table, returned)
+	}
+	return out, returned, err
+}
+
+// runPipelined sends a statement whose result columns are all AT's along with its before image and the deferred work.
+func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Statement) (out outcome, err error) {
+	if !s.State.Restartable() { // the schema must be checked first, as nothing could take the change back
+		if err := s.Session.Flush(ctx); err != nil {
+			return out, err
+		}
+	}
+	columns := image.Columns(b.Table)
+	batch := []dialect.Statement{statement}
+	if s.Strategy == plan.PipelinedImage {
+		batch = []dialect.Statement{s.Locking(b.Target, columns), statement}
+	}
+	s.Changed = true
+	answers, err := s.carry(ctx, true, batch...)
+	if err != nil {
+		return out, wrap.Unanswered(err)
+	}
+	if len(answers) > 1 {
+		b.rows, err = s.Reader.Decode(b.Table, columns, answers[0], 0)
+	}
+	rows := answers[len(answers)-1]
+	return outcome{session.Result{Summary: session.Affected(len(rows)), Extra: rows}, len(rows)}, err
+}
+
+// checkOrigin sees that rows are those of the cached table, since a name can mean another one in each session.
+func checkOrigin(table *schema.Table, rows [][]any, column int) error {
+	for _, row := range rows {
+		if oid, _ := dialect.Int(row[column]); oid != int64(table.OID) {
+			return fmt.Errorf("%s %w (oid %d, then %d): the search_path differs, or the table was created again; try the transaction again",
+				table.Name, attempt.ErrOtherTable, oid, table.OID)
+		}
+	}
+	return nil
+}
+
+// runReturningKeys runs the statement with the key columns of each target, and returns the rows of each.
+func runReturningKeys(ctx context.Context, s *Step) (out outcome, rows []image.Image, err error) {
+	var lists []string
+	offsets := []int{0}
+	for i, t := range s.Targets {
+		name := t.Statement.Qualifier()
+		if s.caps.BareReturning && plan.Writes(s.Statement) {
+			name = ""
+		}
+		lists = append(lists, s.dialect.SelectList(name, rowread.KeyColumns(t.Named())))
+		offsets = append(offsets, offsets[i]+len(t.Table.PrimaryKey))
+	}
+	first := s.Targets[0]
+	n := offsets[len(s.Targets)]
+	withOrigin := s.caps.ReturnsImages && s.Statement.Joined == nil && first.View == nil
+	if withOrigin {
+		lists = append(lists, s.returner().RowOrigin(first.Table, s.Statement.Qualifier()))
+		n = n + originColumns
+	}
+	out, err = s.send(ctx, s.extended(strings.Join(lists, ", "), n))
+	if err == nil && withOrigin {
+		err = checkOrigin(first.Table, out.Extra, n-originColumns)
+	}
+	rows = make([]image.Image, len(s.Targets))
+	for i := 0; i < len(rows) && err == nil; i++ {
+		rows[i], err = decodeTarget(ctx, s, s.Targets[i], rowread.KeyColumns(s.Targets[i].Named()), out.Extra, offsets[i])
+	}
+	return out, rows, err
+}

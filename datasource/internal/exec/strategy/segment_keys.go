@@ -1,0 +1,86 @@
+package strategy
+
+import (
+	"context"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/counter"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+)
+
+// rowKeys collects the rows of several statements, each in the mode that its statement needs.
+type rowKeys map[lockMode]*image.Locks
+
+type lockMode struct {
+	shared bool
+	group  string
+}
+
+func (k rowKeys) add(ctx context.Context, s *Step, rows image.Image) {
+	var mode lockMode
+	table := s.Targets[0].Table
+	if s.debitMode(ctx) == journal.SharedDebit {
+		mode = lockMode{true, counter.Group(table)}
+	}
+	if k[mode] == nil {
+		k[mode] = new(s.Session.Source.EmptyLocks)
+	}
+	_ = k[mode].Add(table, rows) // recording reports it, if there is such a row
+}
+
+func (k rowKeys) set() lockkey.Set {
+	var sets []lockkey.Set
+	for mode, rows := range k {
+		if mode.shared {
+			sets = append(sets, lockkey.Shared(mode.group, rows.String()))
+		} else {
+			sets = append(sets, lockkey.Exclusive(rows.String()))
+		}
+	}
+	return lockkey.Union(sets...)
+}
+
+// Foresee names the rows that the statements will meet. It reads those that they do not give by key, without locks.
+func (g *Segment) Foresee(ctx context.Context) (lockkey.Set, error) {
+	keys := rowKeys{}
+	var peeking []*Step
+	var peeks []session.Command
+	for _, s := range g.Steps {
+		if !s.TouchesRows() {
+			continue
+		}
+		known := s.KnownRows()
+		keys.add(ctx, s, known)
+		if len(known.Rows) > 0 && len(s.Conflicts) <= len(s.Statement.Rows) {
+			continue
+		}
+		columns := rowread.KeyColumns(s.Targets[0].Table)
+		if query := s.PeekQuery(s.Targets[0], columns); query.SQL != "" {
+			peeking = append(peeking, s)
+			peeks = append(peeks, session.Command{Statement: query, Extra: len(columns)})
+		}
+	}
+	answers, err := g.read(ctx, peeks)
+	for i, answer := range answers {
+		s := peeking[i]
+		table := peeking[i].Targets[0].Table
+		if rows, err := s.Reader.Decode(table, rowread.KeyColumns(table), answer.Extra, 0); err == nil { // they are only a hint
+			keys.add(ctx, s, rows)
+		}
+	}
+	return keys.set(), err
+}
+
+// Matched names the existing rows that the statements have changed.
+func (g *Segment) Matched(ctx context.Context) lockkey.Set {
+	keys := rowKeys{}
+	for _, s := range g.Steps {
+		if s.TouchesRows() {
+			keys.add(ctx, s, g.matched[s])
+		}
+	}
+	return keys.set()
+}

@@ -1,0 +1,204 @@
+package strategy
+
+import (
+	"context"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// read runs queries of AT ahead of the statements.
+func (g *Segment) read(ctx context.Context, queries []session.Command) ([]session.Result, error) {
+	if len(queries) == 0 {
+		return nil, nil
+	}
+	if err := g.allowRewind(ctx); err != nil {
+		return nil, err
+	}
+	if err := g.Session.Flush(ctx); err != nil {
+		return nil, err
+	}
+	return g.batcher.RunBatch(ctx, queries)
+}
+
+// beforeQuery reads and locks the rows that the statement will change. It is empty if the statement's result suffices.
+func (s *Step) beforeQuery() session.Command {
+	switch {
+	case s.Strategy == plan.PipelinedImage, s.Strategy == plan.ImageReturning:
+		columns := image.Columns(s.Targets[0].Table)
+		return session.Command{Statement: s.Locking(s.Targets[0], columns), Extra: len(columns)}
+	case s.Strategy == plan.UpsertReturning && s.Statement.Conflict == sqlparse.Change:
+		columns := image.Columns(s.Targets[0].Table)
+		query := conflictQuery(s, s.Conflicts, s.dialect.SelectList("", columns), s.dialect.ForUpdate(dialect.LockValues, ""))
+		return session.Command{Statement: query, Extra: len(columns)}
+	}
+	return session.Command{}
+}
+
+// send runs the statements, each directly behind its entry of before unless that is empty. It returns the rows of
+// those queries, and the results up to an error.
+func (g *Segment) send(ctx context.Context, before []session.Command) (old [][][]any, results []session.Result, err error) {
+	var commands []session.Command
+	for i, s := range g.Steps {
+		if before[i].SQL != "" {
+			commands = append(commands, before[i])
+		}
+		switch s.Strategy {
+		case plan.Direct:
+			commands = append(commands, s.Request.Command(session.Buffer))
+		case plan.KeylessReturning:
+			commands = append(commands, s.returningKeyless())
+		default:
+			commands = append(commands, s.returningImages(s.Targets[0].Table))
+		}
+	}
+	g.Changed = true
+	answers, err := g.batcher.RunBatch(ctx, commands)
+	old = make([][][]any, len(g.Steps))
+	for i, s := range g.Steps {
+		if before[i].SQL != "" && len(answers) > 0 {
+			old[i] = answers[0].Extra
+			answers = answers[1:]
+		}
+		if len(answers) == 0 {
+			break
+		}
+		r := answers[0]
+		r.Statement = s.Statement
+		r.Summary = session.Affected(len(r.Extra))
+		if s.Strategy != plan.Direct && !s.Statement.Returns {
+			r.Rows = nil
+		}
+		results = append(results, r)
+		answers = answers[1:]
+	}
+	return old, results, err
+}
+
+// run sends the statements with their before images, and records each as if it had run alone.
+func (g *Segment) run(ctx context.Context) ([]session.Result, error) {
+	before := make([]session.Command, len(g.Steps))
+	for i, s := range g.Steps {
+		before[i] = s.beforeQuery()
+		if before[i].SQL != "" && (s.Strategy != plan.PipelinedImage || s.isConditional()) {
+			if err := g.allowRewind(ctx); err != nil { // a row may begin to match after its image
+				return nil, err
+			}
+		}
+	}
+	old, results, err := g.send(ctx, before)
+	if err != nil {
+		return results, err
+	}
+	for i, s := range g.Steps {
+		if s.Strategy == plan.Direct {
+			continue
+		}
+		g.startRecording(ctx, s)
+		if err := g.record(ctx, s, old[i], results[i].Extra); err != nil {
+			return results[:i], err
+		}
+	}
+	return results, nil
+}
+
+// startRecording sets up the recorder of a statement, which has not had its own Prepare.
+func (g *Segment) startRecording(ctx context.Context, s *Step) {
+	s.recorder.Debit = s.debitMode(ctx)
+	s.recorder.Targets = s.Targets
+	s.recorder.Path = g.Session.Path()
+	s.recorder.Settings = g.settings
+}
+
+// record must not query the database, where later statements have run by now.
+func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error {
+	table := s.Targets[0].Table
+	if s.Strategy == plan.KeylessReturning {
+		_, err := s.recordKeyless(extra)
+		return err
+	}
+	was, err := s.Reader.Decode(table, image.Columns(table), old, 0)
+	if err != nil {
+		return err
+	}
+	s.Met = was
+	b := before{Target: s.Targets[0], rows: was, cascade: &cascade{step: s}}
+	returned, err := s.decodeReturned(&b, extra)
+	if err != nil {
+		return err
+	}
+	g.matched[s] = returned
+	if s.Strategy != plan.UpsertReturning {
+		return recordReturned(ctx, s, b, returned)
+	}
+	// The other conflicting rows have stayed as they were, unless one got another key. The count shows that too.
+	was, _, err = image.Split(table, was, returned)
+	if err != nil {
+		return err
+	}
+	if len(was.Rows) != countUpdated(extra) {
+		return journal.RowsMoved(table, "the INSERT changed a row that it did not meet before")
+	}
+	_, err = recordUpsert(ctx, s, was, returned, returned)
+	return err
+}
+
+// runCascading images and records the DELETEs of one table as one statement, so that its foreign keys are walked once.
+func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
+	s := g.Steps[0]
+	queries := make([]session.Command, len(g.Steps))
+	for i, each := range g.Steps {
+		queries[i] = each.beforeQuery()
+	}
+	g.startRecording(ctx, s)
+	b := before{Target: s.Targets[0]}
+	answers, err := g.read(ctx, queries)
+	if err == nil {
+		b.rows, err = s.Reader.Decode(b.Table, image.Columns(b.Table), allExtra(answers), 0)
+	}
+	if err == nil {
+		b.rows, err = distinct(b.Table, b.rows)
+	}
+	if err == nil {
+		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
+	}
+	if err != nil {
+		return nil, err
+	}
+	// One statement may then change the rows of another, or need the checks for triggers and row-level security.
+	if c := b.cascade; c.nested || c.selfUpdates || slices.ContainsFunc(c.sets, func(set rowSet) bool {
+		return len(set.table.Triggers) > 0 || set.table.Policies ||
+			slices.ContainsFunc(set.table.References, func(key schema.Reference) bool { return key.Policies })
+	}) {
+		return nil, errOneByOne
+	}
+	_, results, err := g.send(ctx, make([]session.Command, len(g.Steps)))
+	if err != nil {
+		return results, err
+	}
+	gone, err := s.decodeReturned(&b, allExtra(results))
+	if err == nil {
+		g.matched[s] = gone
+		err = recordReturned(ctx, s, b, gone)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for i, each := range g.Steps {
+		each.found = []int{len(results[i].Extra)}
+	}
+	return results, nil
+}
+
+func allExtra(results []session.Result) (rows [][]any) {
+	for _, r := range results {
+		rows = append(rows, r.Extra...)
+	}
+	return rows
+}

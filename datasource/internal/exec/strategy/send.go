@@ -1,0 +1,90 @@
+package strategy
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+)
+
+// outcome is the result of the application's statement, with its number of affected rows.
+type outcome struct {
+	session.Result
+	count int
+}
+
+func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
+	if s.needsGuard() {
+		return sendGuarded(ctx, s, cmd)
+	}
+	return s.sendAsIs(ctx, cmd)
+}
+
+func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
+	var result session.Result
+	written, err := s.counting(ctx, func() (err error) {
+		if plan.Writes(s.Statement) {
+			s.Session.NoteWrite()
+		}
+		result, err = s.Session.Run(ctx, cmd)
+		return err
+	})
+	s.Written = s.Written.Plus(1, written)
+	if err != nil {
+		return outcome{}, err
+	}
+	s.Changed = plan.Writes(s.Statement)
+	if s.Changed && !s.Statement.Returns {
+		result.Rows = nil
+	}
+	count, err := result.RowsAffected()
+	if err != nil {
+		return outcome{}, fmt.Errorf("table %s: count the rows changed: %w", s.Statement.Table, err)
+	}
+	return outcome{result, int(count)}, nil
+}
+
+// run sends the statement as the application wrote it.
+func (s *Step) run(ctx context.Context) (outcome, error) {
+	return s.send(ctx, s.Request.Command(session.Buffer))
+}
+
+// runRebuilt sends another statement in its place.
+func (s *Step) runRebuilt(ctx context.Context, b *plan.Builder) (outcome, error) {
+	return s.send(ctx, session.Command{Statement: b.Statement, Rebuilt: true, Fetch: s.Request.Command(session.Buffer).Fetch})
+}
+
+// extended is the statement with n further result columns.
+func (s *Step) extended(list string, n int) session.Command {
+	text := s.Statement.Head + list + s.Statement.Tail
+	return session.Command{Statement: dialect.Statement{SQL: text, Args: s.Request.Args}, Fetch: session.Buffer, Extra: n}
+}
+
+// carry runs queries of images along with the deferred work. With writes, the last one is the application's own change.
+func (s *Step) carry(ctx context.Context, writes bool, queries ...dialect.Statement) ([][][]any, error) {
+	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
+	if s.recorder.Debit != journal.NoDebit {
+		if err := s.Session.Flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return s.Session.Carry(ctx, writes, queries...)
+}
+
+// imageSession lets each query carry the deferred work.
+type imageSession struct{ step *Step }
+
+func (s imageSession) Query(ctx context.Context, query string, args ...any) ([][]any, error) {
+	answers, err := s.step.carry(ctx, false, dialect.Statement{SQL: query, Args: args})
+	if err != nil {
+		return nil, err
+	}
+	return answers[0], nil
+}
+
+func (s imageSession) Exec(ctx context.Context, query string, args ...any) (int64, error) {
+	return s.step.Session.Exec(ctx, query, args...)
+}

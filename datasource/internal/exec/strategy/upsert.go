@@ -1,0 +1,220 @@
+package strategy
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/internal/rowread"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// upsert finds the rows that an INSERT has made or changed by the unique indexes, by the keys of those that conflicted,
+// and by the keys that the database generated.
+func upsert(ctx context.Context, s *Step) (session.Result, error) {
+	t := s.Targets[0]
+	old, err := lockConflicts(ctx, s)
+	if err != nil {
+		return session.Result{}, err
+	}
+	s.Met = old.rows
+	unsearched, generated, err := s.UnsearchedKeys(old.exact)
+	if err != nil {
+		return session.Result{}, err
+	}
+	cascade, err := findCascade(ctx, s, t, old.rows)
+	if err != nil {
+		return session.Result{}, err
+	}
+	phantoms, err := startPhantomCheck(ctx, s, old)
+	if err != nil {
+		return session.Result{}, err
+	}
+	out, err := s.run(ctx)
+	if err == nil {
+		err = cascade.record(ctx)
+	}
+	if err != nil {
+		return session.Result{}, err
+	}
+	if t.Statement.Conflict == sqlparse.Skip && out.count == 0 {
+		return out.Result, nil
+	}
+	if s.needsGuard() && len(old.found) == 0 && out.count == len(t.Statement.Rows) { // it was a plain INSERT
+		if keys, generated, err := s.NewKeys(); err == nil && generated >= 0 && len(t.Table.PrimaryKey) == 1 {
+			after, err := readInserted(ctx, s, out, keys, generated, len(keys))
+			if err != nil {
+				return session.Result{}, err
+			}
+			return out.Result, s.recorder.Record(t.Table, image.Image{}, after)
+		}
+	}
+	now, err := findUpserted(ctx, s)
+	if err != nil {
+		return session.Result{}, err
+	}
+	rest, err := readInserted(ctx, s, out, unsearched, generated, len(unsearched))
+	if err != nil {
+		return session.Result{}, err
+	}
+	now.rows.Rows = append(now.rows.Rows, rest.Rows...)
+	maps.Copy(now.found, old.found) // the statement may have changed the values by which they conflicted
+	if st := t.Statement; st.Conflict != sqlparse.Skip && !st.Ignores && len(now.found)+len(unsearched) < len(st.Rows) {
+		return session.Result{}, keyUnknown(t.Table, "%d rows were inserted or changed, %d are found by their unique values", len(st.Rows), len(now.found))
+	}
+	tally, err := recordUpsert(ctx, s, old.rows, now.rows, old.certain)
+	if err == nil {
+		err = checkUpsertCount(ctx, s, tally, out.count)
+	}
+	if err != nil {
+		return session.Result{}, err
+	}
+	return out.Result, phantoms.finish(ctx, s, old.rows, now.rows)
+}
+
+// checkUpsertCount compares the count with the images. A row that another transaction has inserted between the search
+// and the statement would be taken for a new one, and a rollback would delete it.
+func checkUpsertCount(ctx context.Context, s *Step, n tally, count int) error {
+	st := s.Targets[0].Statement
+	if !s.caps.RowLocks && st.Conflict != sqlparse.Skip {
+		return nil // nobody else writes meanwhile
+	}
+	var found bool
+	if st.Conflict == sqlparse.Change {
+		var err error
+		found, err = s.Session.Source.CountsFound(ctx)
+		if err != nil && !s.Session.Source.TrialImpossible(err) {
+			return err
+		}
+		if (found || err != nil) && n.made > 0 { // such a row, if it stays as it is, may count as a new one
+			if err := s.refusePhantoms(ctx, "an INSERT that updates rows, with clientFoundRows",
+				"use REPEATABLE READ, or a connection without clientFoundRows"); err != nil {
+				return err
+			}
+		}
+	}
+	due := n.made + 2*n.changed
+	unchanged := n.before - n.changed
+	switch {
+	case len(st.Rows) > 1 && slices.ContainsFunc(s.Conflicts, func(c plan.Conflict) bool { return c.Inexact != nil }):
+		return nil // the count proves nothing, but lockConflicts has excluded phantoms
+	case st.Conflict == sqlparse.Skip:
+	case st.Conflict == sqlparse.Replace && n.after >= len(st.Rows): // a replaced row counts twice, unless it is the same
+		due = min(count, len(st.Rows)+n.before)
+	case st.Conflict == sqlparse.Replace, n.made+n.before < len(st.Rows), unchanged > 0 && count > due+unchanged:
+		return refuseUncounted(ctx, s) // its own rows conflict with each other, or with the same one
+	case unchanged > 0 && count > due:
+		// An unchanged row may count too: with clientFoundRows, and where a column with another default gets NULL again.
+		if found || n.made == 0 && st.Selected == nil {
+			return nil
+		}
+		if level, err := s.phantomLevel(ctx); err != nil || level == "" {
+			return err
+		}
+	}
+	if count != due {
+		return journal.RowsMoved(s.Targets[0].Table, "the INSERT counts %d rows, where %d are due", count, due)
+	}
+	return nil
+}
+
+// refuseUncounted refuses an upsert whose count cannot reveal a phantom, if there can be any.
+func refuseUncounted(ctx context.Context, s *Step) error {
+	return s.refusePhantoms(ctx, "an INSERT that changes, replaces or skips rows, with RETURNING or with equal rows of its own,",
+		"leave RETURNING and the equal rows out, or use REPEATABLE READ")
+}
+
+func upsertReturning(ctx context.Context, s *Step) (session.Result, error) {
+	if err := refuseUncounted(ctx, s); err != nil {
+		return session.Result{}, err
+	}
+	b := before{Target: s.Targets[0]}
+	old, err := lockConflicts(ctx, s)
+	if s.Fallback != nil && (plan.IsRefusal(err) || err == nil && len(old.exact) < len(b.Statement.Rows) && s.MayMissConflicts()) {
+		s.Plan = *s.Fallback
+		return writableCTE(ctx, s)
+	}
+	s.Met = old.rows
+	b.rows = old.rows
+	if err == nil {
+		b.cascade, err = findCascade(ctx, s, b.Target, b.rows)
+	}
+	if err == nil && s.caps.ReturnsImages && len(old.exact) < len(b.Statement.Rows) && len(s.Conflicts) > 0 {
+		err = s.expectLateRows(ctx)
+	}
+	if err != nil {
+		return session.Result{}, err
+	}
+	run := upsertReturningKeys
+	if s.caps.ReturnsImages {
+		run = upsertReturningImages
+	}
+	r, err := run(ctx, s, b)
+	if err == nil {
+		err = b.cascade.record(ctx)
+	}
+	if err != nil {
+		return session.Result{}, err
+	}
+	tally, err := recordUpsert(ctx, s, b.rows, r.after, r.returned)
+	if err != nil {
+		return session.Result{}, err
+	}
+	if tally.made > len(r.returned.Rows)-r.updated {
+		return session.Result{}, journal.RowsMoved(b.Table, "the INSERT changed a row that it did not meet before")
+	}
+	return withInsertID(ctx, s, r.outcome)
+}
+
+// upserted is what an upsert with RETURNING has done.
+type upserted struct {
+	outcome
+	returned, after image.Image
+	// updated counts the returned rows that the server says were there before.
+	updated int
+}
+
+func upsertReturningImages(ctx context.Context, s *Step, b before) (r upserted, err error) {
+	r.outcome, r.returned, err = runReturningImages(ctx, s, &b)
+	if err != nil {
+		return r, err
+	}
+	r.after = r.returned
+	r.updated = countUpdated(r.Extra)
+	keys, err := rowread.Keys(b.Table, r.returned)
+	if len(keys) > 0 && b.Table.Partitioned && b.Statement.Conflict == sqlparse.Change {
+		r.updated, err = s.returner().CountUpdated(ctx, s.Session, b.Table, keys)
+	}
+	return r, err
+}
+
+// countUpdated counts the returned rows whose RowOrigin says that they were there before.
+func countUpdated(rows [][]any) (n int) {
+	for _, row := range rows {
+		if dialect.Text(row[len(row)-1]) != "0" {
+			n++
+		}
+	}
+	return n
+}
+
+func upsertReturningKeys(ctx context.Context, s *Step, b before) (r upserted, err error) {
+	out, rows, err := runReturningKeys(ctx, s)
+	if err != nil {
+		return r, err
+	}
+	r = upserted{outcome: out, returned: rows[0], after: rows[0]}
+	if b.Statement.Conflict == sqlparse.Replace { // some of those found may still be there
+		r.after.Rows = slices.Concat(r.after.Rows, b.rows.Rows)
+	}
+	r.after, err = readAfter(ctx, s, b.Table, r.after)
+	if err == nil {
+		r.after, err = distinct(b.Table, r.after)
+	}
+	return r, err
+}
