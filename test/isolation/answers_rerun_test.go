@@ -2,9 +2,12 @@ package isolation
 
 import (
 	"database/sql"
+	"errors"
 	"strings"
+	"sync"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
@@ -96,4 +99,39 @@ func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {
 	<-r.polls
 	require.NoError(t, seller.Commit(t.Context()))
 	require.NoError(t, <-ended)
+}
+
+// A statement that had no reservation, because its row did not match a moment before, must not lock that row: the
+// holder's rollback would wait for it.
+func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
+	r.define("CREATE TABLE visit (id serial PRIMARY KEY)")
+	claim := func(v rival) (claimed int64, _ error) {
+		tx, err := r.db.BeginTx(v.ctx, nil)
+		if err != nil {
+			return 0, err
+		}
+		defer tx.Rollback()
+		for _, statement := range []string{"INSERT INTO visit DEFAULT VALUES", "UPDATE item SET sold = 1 WHERE sku = 'tea' AND sold = 0"} {
+			result, err := tx.Exec(statement)
+			if err != nil {
+				return 0, err
+			}
+			claimed, _ = result.RowsAffected()
+		}
+		return claimed, tx.Commit()
+	}
+	for round := 0; round < 100 && !t.Failed(); round++ {
+		var callers sync.WaitGroup
+		for range 3 {
+			callers.Go(func() {
+				v := r.begin()
+				claimed, err := claim(v)
+				_, workErr := r.db.Exec("SELECT pg_sleep(0.003)") // the others arrive while the row is undecided
+				assert.NoError(t, errors.Join(err, workErr, v.Rollback(t.Context())))
+				assert.EqualValues(t, 1, claimed)
+			})
+		}
+		callers.Wait()
+	}
 }

@@ -42,13 +42,13 @@ func (s *statement) reserve(ctx context.Context, rows *image.Locks, keysOf func(
 		return l.TryReserve(ctx, keysOf(rows))
 	}
 	if rows.Empty() || len(s.step.Conflicts) > len(s.step.Statement.Rows) { // an upsert may meet rows by other unique indexes
-		if err := s.step.Peek(ctx, rows); err != nil {
+		err := s.tx.answers.LookAhead(ctx, s.step, s.step.PeekableTargets(), func() (int, error) {
+			err := s.step.Peek(ctx, rows)
+			found, _ := rows.Size()
+			return found, err
+		})
+		if err != nil {
 			return err
-		}
-		if s.tx.answers.AwaitUnmatched(ctx, s.step, rows) {
-			if err := s.step.Peek(ctx, rows); err != nil {
-				return err
-			}
 		}
 	}
 	return l.Queue(ctx, keysOf(rows))

@@ -60,7 +60,7 @@ type statement struct {
 func (s *statement) try(ctx context.Context) (err error) {
 	t := s.tx
 	if s.step.LocksReads {
-		s.result, err = s.step.LockReads(ctx, t.answers.AwaitExpectedMiss)
+		s.result, err = s.step.LockReads(ctx, t.answers.LookAhead)
 		if err != nil || !plan.Writes(s.step.Statement) {
 			return strategy.ExplainRead(t.conn.dialect, err)
 		}

@@ -59,7 +59,7 @@ func (r reader) query(ctx context.Context, query dialect.Statement) (rows [][]an
 
 // try is query for one that the server may well refuse.
 func (r reader) try(ctx context.Context, query dialect.Statement) (rows [][]any, err error) {
-	if r.stage != afterStatement || !r.usesOwnConnection(ctx) {
+	if r.stage == afterTransaction || r.stage == beforeStatement && !r.step.Session.Caps.ErrorAborts || !r.usesOwnConnection(ctx) {
 		return r.query(ctx, query)
 	}
 	err = r.tx.WithoutAbort(ctx, func() (err error) {

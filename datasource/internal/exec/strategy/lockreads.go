@@ -53,13 +53,13 @@ type Selection struct {
 	Rows []image.Image
 }
 
-// MissAwaiter waits for the holders of the rows that a statement names, of which a read without locks has found only
-// some. It reports whether it has waited.
-type MissAwaiter func(ctx context.Context, s *Step, t plan.Target, found int) bool
+// LookAhead calls look, which counts the rows that a statement would find, and again after a wait for the holders of the
+// others that it names.
+type LookAhead func(ctx context.Context, s *Step, targets []plan.Target, look func() (found int, _ error)) error
 
 // LockReads runs a query, and returns its result once the global transaction holds all rows that it was made of. Of a
 // statement that writes, it only locks the rows that its queries read.
-func (s *Step) LockReads(ctx context.Context, awaitMiss MissAwaiter) (session.Result, error) {
+func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Result, error) {
 	selections, err := planSelections(ctx, s)
 	if err != nil || len(selections) == 0 && plan.Writes(s.Statement) {
 		return session.Result{}, err
@@ -71,7 +71,7 @@ func (s *Step) LockReads(ctx context.Context, awaitMiss MissAwaiter) (session.Re
 	clause, locksAll := s.readClause(selections)
 	locks := s.Session.Source.EmptyLocks
 	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
-		if err := s.queueForRead(ctx, selections, &locks, locksAll, awaitMiss); err != nil {
+		if err := s.queueForRead(ctx, selections, &locks, locksAll, lookAhead); err != nil {
 			return session.Result{}, err
 		}
 	}
@@ -141,13 +141,13 @@ func (s *Step) readClause(selections []*Selection) (clause string, locksAll bool
 
 // queueForRead locks the rows that the query names by key. A transaction that cannot restart
 // also queues for the others, before the query takes those.
-func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, awaitMiss MissAwaiter) error {
+func (s *Step) queueForRead(ctx context.Context, selections []*Selection, known *image.Locks, locksAll bool, lookAhead LookAhead) error {
 	guessed := s.Session.Source.EmptyLocks
 	for _, sel := range selections {
 		rows := sel.KnownRows()
 		err := known.Add(sel.Targets[0].Table, rows)
 		if err == nil && len(rows.Rows) == 0 && sel.Repeatable() && locksAll && s.queuesInPlace() {
-			err = cmp.Or(sel.peek(ctx, awaitMiss), sel.addTo(&guessed))
+			err = cmp.Or(sel.peek(ctx, lookAhead), sel.addTo(&guessed))
 		}
 		if err != nil {
 			return err
@@ -166,13 +166,12 @@ func (sel *Selection) Repeatable() bool {
 }
 
 // peek finds the rows without locking them.
-func (sel *Selection) peek(ctx context.Context, awaitMiss MissAwaiter) error {
+func (sel *Selection) peek(ctx context.Context, lookAhead LookAhead) error {
 	read := func(query dialect.Statement) ([][]any, error) { return sel.Session.ReadUnlocked(ctx, query) }
-	err := sel.Find(ctx, read)
-	if err == nil && sel.caps.ScanLocks && awaitMiss(ctx, sel.Step, sel.Targets[0], len(sel.Rows[0].Rows)) {
-		return sel.Find(ctx, read)
-	}
-	return err
+	return lookAhead(ctx, sel.Step, sel.Targets[:1], func() (int, error) {
+		err := sel.Find(ctx, read)
+		return len(sel.Rows[0].Rows), err
+	})
 }
 
 // queuesInPlace reports whether the transaction waits for a grant with the row locks of its earlier statements.

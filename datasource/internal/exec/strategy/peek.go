@@ -32,6 +32,16 @@ func (s *Step) Peek(ctx context.Context, locks *image.Locks) error {
 	return nil
 }
 
+// PeekableTargets returns those in which Peek shows whether a statement other than an INSERT will miss.
+func (s *Step) PeekableTargets() (targets []plan.Target) {
+	for _, t := range s.Targets {
+		if s.Statement.Kind != sqlparse.Insert && s.PeekQuery(t, rowread.KeyColumns(t.Table)).SQL != "" {
+			targets = append(targets, t)
+		}
+	}
+	return targets
+}
+
 // DecodePeek converts the last columns of the answer to a PeekQuery.
 func (s *Step) DecodePeek(ctx context.Context, t plan.Target, columns []schema.Column, values [][]any) (image.Image, error) {
 	for i, row := range values {
