@@ -19,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
-	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -205,7 +204,7 @@ func (t *Tx) fail(err error, changed bool) {
 	t.schema.Forget()
 	class := t.conn.dialect.Classify(err)
 	harmless := class.Is(dialect.StatementOnly) || isInvalid(err) ||
-		class == 0 && (plan.IsRefusal(err) || sqlerr.IsAny(err, rm.ErrLockConflict, retry.SchemaChanged, retry.Outdated, retry.Undecided))
+		class == 0 && (plan.IsRefusal(err) || errors.Is(err, rm.ErrLockConflict) || retry.IsHarmless(err))
 	switch {
 	case harmless && !changed:
 	case class.Is(dialect.Recoverable), changed && t.conn.caps.ErrorAborts:

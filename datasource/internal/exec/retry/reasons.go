@@ -1,6 +1,9 @@
 package retry
 
-import "math"
+import (
+	"errors"
+	"math"
+)
 
 // Reason is why an attempt has failed. It is an error: code that finds one returns it, wrapped if it likes.
 type Reason uint8
@@ -44,6 +47,8 @@ type rule struct {
 	// limit is how often one statement runs again for it.
 	limit int
 	when  condition
+	// harmless means that the reason by itself does not fail the transaction, so that a later statement can run again too.
+	harmless bool
 	// These say what follows for each Unit. Fail leaves the decision to the fallback of Decide.
 	statement, segment, sentSegment Next
 }
@@ -63,11 +68,13 @@ const unlimited = math.MaxInt
 
 var rules = [reasons]rule{
 	// Stepwise, the statement keeps its table lock against the next migration.
-	SchemaChanged: {text: "its schema has just changed; try the transaction again", limit: 5, statement: Stepwise, segment: Again},
-	RanEarly:      {text: "the statement ran before its rows were reserved", limit: unlimited, statement: Again},
-	Outdated: {text: "the statement's answer may rest on a value that was not committed", limit: unlimited,
+	SchemaChanged: {text: "its schema has just changed; try the transaction again", limit: 5, harmless: true,
+		statement: Stepwise, segment: Again},
+	RanEarly: {text: "the statement ran before its rows were reserved", limit: unlimited, statement: Again},
+	Outdated: {text: "the statement's answer may rest on a value that was not committed", limit: unlimited, harmless: true,
 		statement: Again, sentSegment: Stepwise},
-	Undecided: {text: "the statement's answer may rest on a value that is not committed", limit: unlimited, statement: Wait},
+	Undecided: {text: "the statement's answer may rest on a value that is not committed", limit: unlimited, harmless: true,
+		statement: Wait},
 	RowsTaken: {limit: unlimited, when: ifExplicit, statement: Wait, segment: Wait, sentSegment: Wait},
 	Deadlock:  {limit: unlimited, when: ifTimeLeft, statement: Again, segment: Again, sentSegment: Again},
 	LateRow:   {limit: 8, statement: Again, sentSegment: Stepwise},
@@ -80,3 +87,9 @@ var rules = [reasons]rule{
 }
 
 func (r Reason) Error() string { return rules[r].text }
+
+// IsHarmless reports whether err has a Reason that leaves a transaction usable, provided that its statement has not run.
+func IsHarmless(err error) bool {
+	reason, ok := errors.AsType[Reason](err)
+	return ok && rules[reason].harmless
+}

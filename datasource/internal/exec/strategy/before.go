@@ -19,7 +19,7 @@ import (
 type before struct {
 	plan.Target
 	rows image.Image
-	// cascade holds the rows that foreign keys may change along with them.
+	// cascade has the rows that foreign keys may change along with them.
 	cascade *cascade
 }
 

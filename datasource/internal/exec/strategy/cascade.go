@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
-// cascade holds the rows that foreign keys may change along with those of a statement. They are found and locked before
+// cascade has the rows that foreign keys may change along with those of a statement. They are found and locked before
 // it runs. What became of each is read afterwards, because several keys may lead to one row.
 type cascade struct {
 	step *Step
