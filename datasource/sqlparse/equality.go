@@ -107,17 +107,14 @@ func (w *walker) compared(column, list span) (e Equality, ok bool) {
 	if e.Column, ok = w.columnName(w.unwrapped(column)); !ok {
 		return e, false
 	}
-	for i := list.from; i <= list.to; i++ {
-		if i < list.to && !w.punct(i, ',') {
-			continue
-		}
-		v, ok := w.constant(w.uncast(w.unwrapped(span{list.from, i})))
+	for _, item := range w.items(list) {
+		v, ok := w.constant(w.uncast(w.unwrapped(item)))
 		if !ok {
 			return e, false
 		}
-		e.Values, list.from = append(e.Values, v), i+1
+		e.Values = append(e.Values, v)
 	}
-	return e, true
+	return e, len(e.Values) > 0
 }
 
 // columnName reads [[schema.]table.]column.

@@ -41,7 +41,7 @@ func (w walker) listed(returning span) *Listed {
 // selectList reads the SELECT that comes next. It returns nil if the list has a star, or if other queries add rows.
 func (w walker) selectList() *Listed {
 	l := &Listed{Rows: make([][]Value, 1), Conflict: max(w.st.Conflict, Skip)}
-	from, end := w.at+1, len(w.tokens)
+	end := len(w.tokens)
 	for i := len(w.tokens) - 1; i > w.at; i-- {
 		is := func(word string) bool { return w.tokens[i].depth == 0 && w.word(i, word) }
 		switch {
@@ -51,15 +51,15 @@ func (w walker) selectList() *Listed {
 			end = i
 		}
 	}
-	for i := from; i <= end; i++ {
-		if i < end && !(w.tokens[i].depth == 0 && w.punct(i, ',')) {
-			continue
-		}
-		item := span{from, i}
-		if w.punct(i-1, '*') || item.empty() {
+	items := w.items(span{w.at + 1, end})
+	if len(items) == 0 {
+		return nil
+	}
+	for _, item := range items {
+		if w.punct(item.to-1, '*') || item.empty() {
 			return nil
 		}
-		if item.to-item.from > 2 && w.word(i-2, "AS") {
+		if item.to-item.from > 2 && w.word(item.to-2, "AS") {
 			item.to -= 2
 		}
 		value, certain := w.constant(w.uncast(item))
@@ -67,7 +67,6 @@ func (w walker) selectList() *Listed {
 			value = Value{Kind: ValueExpr}
 		}
 		l.Rows[0] = append(l.Rows[0], value)
-		from = i + 1
 	}
 	return l
 }
