@@ -74,7 +74,9 @@ func (t *Tx) undo(ctx context.Context, a *attempt.Attempt, d retry.Decision, fai
 func (t *Tx) restartAndWait(ctx context.Context, failure error) error {
 	if undecided, ok := errors.AsType[*answer.Undecided](failure); ok {
 		t.locks.Release()
-		return t.restart(undecided.Wait)
+		err := t.restart(undecided.Wait)
+		t.fail(err, false)
+		return err
 	}
 	taken, ok := errors.AsType[*rowlock.Taken](failure)
 	if !ok {
