@@ -1,6 +1,7 @@
 package isolation
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"strings"
@@ -134,4 +135,40 @@ func TestClaimsByAUniqueValueThatAllRollBackNeverMiss(t *testing.T) {
 		}
 		callers.Wait()
 	}
+}
+
+func TestLookingAheadHidesNoMigration(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
+	v := r.begin()
+	v.count(sell) // which caches the table
+	elsewhere, err := sql.Open(r.driver, r.dsn)
+	require.NoError(t, err)
+	defer elsewhere.Close()
+	_, err = elsewhere.Exec("CREATE TABLE audit (id serial PRIMARY KEY);" +
+		"CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO audit DEFAULT VALUES; RETURN NEW; END$$;" +
+		"CREATE TRIGGER note BEFORE UPDATE ON item FOR EACH ROW EXECUTE FUNCTION note()")
+	require.NoError(t, err)
+	tx, err := r.db.BeginTx(v.ctx, nil)
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = tx.Exec(count)
+	require.NoError(t, err)
+	_, err = tx.Exec("UPDATE item SET sold = 5 WHERE sku = 'tea' AND id IN (SELECT id FROM item FOR UPDATE SKIP LOCKED)")
+	require.ErrorIs(t, err, datasource.ErrUnsupported)
+}
+
+func TestACancelledWaitForADecisionFailsItsTransaction(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
+	r.begin().count("UPDATE item SET sold = 1 WHERE sku = 'tea'")
+	v := r.begin()
+	tx, err := r.db.BeginTx(v.ctx, nil)
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(v.ctx)
+	go func() {
+		<-r.polls
+		cancel()
+	}()
+	_, err = tx.ExecContext(ctx, "UPDATE item SET sold = 1 WHERE sku = 'tea' AND sold = 0")
+	require.ErrorIs(t, err, context.Canceled)
+	require.ErrorIs(t, tx.Commit(), datasource.ErrMustRollBack)
 }

@@ -24,7 +24,11 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 		}
 		var again bool
 		for _, t := range targets {
-			if w := a.awaitUnmatched(ctx, s, t, found); w != nil {
+			w, err := a.awaitUnmatched(ctx, s, t, found)
+			if err != nil && a.conn.Caps.ErrorAborts { // elsewhere it has read on a side connection
+				return err
+			}
+			if w != nil {
 				rolledBack := !w.cleanSince.IsZero() && !w.proves(looked)
 				again = again || rolledBack || w.waited && n == 1
 			}
@@ -36,10 +40,15 @@ func (a *Checker) LookAhead(ctx context.Context, s *strategy.Step, targets []pla
 }
 
 // awaitUnmatched returns nil if another look would be of no use. The check after the statement reports what is left.
-func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.Target, found int) *decisionWait {
+func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.Target, found int) (*decisionWait, error) {
 	expected := unchangedIn(s, t, found)
-	if len(expected) == 0 || a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() || a.conn.UsesSnapshot(ctx) {
-		return nil
+	if len(expected) == 0 || a.conn.Caps.ScanLocks && a.conn.Source.Side.Suspended() {
+		return nil, nil
+	}
+	if a.conn.Caps.ErrorAborts { // the queries below would take the verdict of a deferred schema check for their own error
+		if err := a.conn.Flush(ctx); err != nil || a.conn.UsesSnapshot(ctx) {
+			return nil, err
+		}
 	}
 	w, err := a.askFor(ctx, expected[0], reader{a.tx, s, beforeStatement})
 	if err == nil && w.holder() != nil {
@@ -47,7 +56,7 @@ func (a *Checker) awaitUnmatched(ctx context.Context, s *strategy.Step, t plan.T
 		err = w.await(ctx, limit, limit, false)
 	}
 	if err != nil || w.obstacle != nil {
-		return nil
+		return nil, err
 	}
-	return w
+	return w, nil
 }
