@@ -53,12 +53,12 @@ type rule struct {
 	statement, segment, sentSegment Next
 }
 
+// condition restricts a rule. The zero value does not.
 type condition uint8
 
 const (
-	always condition = iota
 	// ifExplicit leaves the others to autocommit, which begins a new transaction.
-	ifExplicit
+	ifExplicit condition = iota + 1
 	// ifTimeLeft asks for Situation.MayWait.
 	ifTimeLeft
 )
