@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"reflect"
+	"strings"
 )
 
 // KeptRows are rows buffered in memory, so that the connection is free while the caller reads them.
@@ -79,8 +80,9 @@ func keepSet(inner driver.Rows, own int) (kept *KeptRows, ours [][]any, err erro
 	described := &OwnedRows{Rows: inner}
 	names := inner.Columns()
 	width := len(names) - own
-	kept = &KeptRows{names: names[:width:width]}
+	kept = &KeptRows{names: make([]string, width)}
 	for i := range width {
+		kept.names[i] = strings.Clone(names[i]) // the driver may use the list and its bytes again
 		kept.types = append(kept.types, describe(described, i))
 	}
 	for {
