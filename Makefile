@@ -117,7 +117,7 @@ differential: ## AT against the bare drivers, with generated schemas, statements
 concurrent: ## concurrent transactions as plain SQL and under AT, at both isolation levels; SCHEMAS=10 SEED=42 shortens and repeats
 	go test -count=1 -v -timeout 24h ./test/differential -run 'Concurrent|Cancelled' -shops $(SCHEMAS) -seed $(SEED)
 
-schedules: ## AT against plain transactions, for each pair of statements in every order (half an hour); SCHEDULES='-sample 100 -seed 42' runs a part
+schedules: ## AT against plain transactions, for each pair of statements in every order (up to 50 minutes); SCHEDULES='-sample 100 -seed 42' runs a part
 	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
 
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
