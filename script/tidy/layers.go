@@ -350,6 +350,7 @@ func Packages() []Package {
 		{"internal/sqlctx", false, "context values that tell a data source how to treat a statement", nil},
 		{"internal/sqlerr", pure, "classifies the errors of SQL drivers; every package may import it", nil},
 		{"internal/txlabel", false, "carries a business key, a receipt and the cause of a rollback to the client", []string{"protocol/ext"}},
+		{"internal/backlog", false, "metrics and summarized logs of the SDK's unfinished work", nil},
 		{"internal/tracing", false, "spans of OpenTelemetry for what the SDK does", nil},
 		{"internal/testing/onetrace", false, "tests that a transaction is a part of its caller's trace, whichever framework carries the calls",
 			[]string{"client", "server/servertest"}},
