@@ -164,6 +164,7 @@ func (c *Client) disconnect() {
 	c.mu.Unlock()
 	c.stop()
 	c.running.Wait()
+	c.resources.Close()
 }
 
 // spawn runs fn on a goroutine that disconnect waits for. It returns false, and does not, when the client is already

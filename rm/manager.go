@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backlog"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
@@ -19,6 +20,7 @@ import (
 // safe for concurrent use.
 type Manager struct {
 	log       *slog.Logger
+	failures  *backlog.Failures
 	mu        sync.RWMutex
 	resources map[resourceKey]Resource
 }
@@ -29,10 +31,14 @@ type resourceKey struct {
 	id   string
 }
 
-// NewManager returns a Manager without resources. It logs failed phase-two requests to log.
+// NewManager returns a Manager without resources. It logs failed phase-two requests to log, in summary if they keep
+// failing, and counts them in the metrics qiao.backlog.size and qiao.backlog.age.
 func NewManager(log *slog.Logger) *Manager {
-	return &Manager{log: log, resources: make(map[resourceKey]Resource)}
+	return &Manager{log: log, failures: backlog.NewFailures(backlog.PhaseTwo, log, failureExpiry), resources: make(map[resourceKey]Resource)}
 }
+
+// Close removes the failing branches from the metrics at once. Without it they expire within minutes.
+func (m *Manager) Close() { m.failures.Clear() }
 
 // Add makes r the receiver of its phase-two requests. It fails when another resource of that type and id is known and
 // not closed, since their requests could not be told apart.
@@ -197,13 +203,19 @@ var (
 func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) protocol.BranchOutcome {
 	answer := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
 	ctx, missing := phasetwo.WatchMissing(ctx)
+	a := m.newAttempt(p, o)
+	if o.Type != protocol.TypeSaga { // a saga's steps run inside the request, and may take long
+		a.watch(ctx)
+	}
 	status, err := m.call(ctx, p, o)
+	a.stopWatching()
 	switch {
 	case err == nil && status == p.done, err == nil && o.Type == protocol.TypeSaga && status != protocol.BranchUnknown:
 		answer.Status = status // a saga that is ordered forward may come back, and the reverse
 		if missing.Load() {
 			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
+		a.done(ctx)
 		return answer
 	case err == nil:
 		err = fmt.Errorf("the resource answered %s to %s", status, p.name)
@@ -216,8 +228,7 @@ func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) p
 			status = p.retryable
 		}
 	}
-	m.log.WarnContext(ctx, "branch "+p.name+" failed", "xid", o.XID, "branch", o.BranchID,
-		"resource", protocol.HideCredentials(o.ResourceID), "status", status, "error", err)
+	m.report(ctx, a, status, status == p.unretryable, err)
 	answer.TxResult = protocol.Failure(code, rowdiff.Message(err))
 	answer.Status = status
 	return answer
@@ -232,9 +243,8 @@ func (m *Manager) call(ctx context.Context, p phase, o protocol.BranchOrder) (st
 	}
 	defer func() {
 		if v := recover(); v != nil {
-			m.log.ErrorContext(ctx, "resource panicked", "phase", p.name, "xid", o.XID, "branch", o.BranchID,
-				"resource", protocol.HideCredentials(o.ResourceID), "panic", v, "stack", string(debug.Stack()))
-			status, err = p.retryable, fmt.Errorf("%s of resource %q panicked: %v", p.name, protocol.HideCredentials(o.ResourceID), v)
+			status = p.retryable
+			err = &panicError{fmt.Errorf("%s of resource %q panicked: %v", p.name, protocol.HideCredentials(o.ResourceID), v), v, debug.Stack()}
 		}
 	}()
 	return p.call(r, ctx, Branch{

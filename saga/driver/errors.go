@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/javaerror"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -17,7 +18,7 @@ import (
 // saga/machine come through as well.
 var (
 	// ErrRunning: the instance is running, here or in another process.
-	ErrRunning = errors.New("the saga is running")
+	ErrRunning = phasetwo.ErrSagaRunning
 	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = errors.New("the saga engine is closed")
 	// ErrNoService: a state names a service that this engine does not have.

@@ -103,7 +103,7 @@ func Packages() []Package {
 		{"server/config", false, "the server's configuration: parsing, validation, defaults", []string{"server/operator", "server/internal/allowlist", "client/centre", "internal/textfile", "internal/duration"}},
 
 		{"tm", false, "the transaction manager: Run, Begin, Commit, Rollback, Status; propagation, hooks, rules, degrading", []string{"protocol", "internal/tracing", "internal/inflight", "internal/txlabel"}},
-		{"rm", false, "the Resource interface, and a resource manager's requests to the coordinator", []string{"protocol/ext", "internal/inflight", "internal/phasetwo", "internal/rowdiff"}},
+		{"rm", false, "the Resource interface, and a resource manager's requests to the coordinator", []string{"protocol/ext", "internal/backlog", "internal/inflight", "internal/phasetwo", "internal/rowdiff"}},
 		{"rm/action", false, "shared by branches whose phases are functions: argument, time limit, repetition",
 			[]string{"rm", "internal/exactjson"}},
 		{"rm/tcc", false, "TCC actions", []string{"rm/action"}},

@@ -1,0 +1,99 @@
+package rm
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backlog"
+	"github.com/qiao-tx/qiao/internal/phasetwo"
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+const (
+	// failureExpiry is how long a branch counts as failing without a new attempt: another process may have finished it.
+	// By default the coordinator retries at least every 30 s, and an attempt takes at most a minute.
+	failureExpiry = 3 * time.Minute
+	// hangsAfter is how long a call may run before it counts as failing.
+	hangsAfter = 30 * time.Second
+)
+
+// attempt is one phase-two call, as the log and the metrics see it.
+type attempt struct {
+	failures *backlog.Failures
+	phase    string
+	xid      string
+	branch   int64
+	// resource has no credentials.
+	resource string
+
+	// mu keeps a late timer from counting a call that has returned.
+	mu    sync.Mutex
+	timer *time.Timer
+}
+
+func (m *Manager) newAttempt(p phase, o protocol.BranchOrder) *attempt {
+	return &attempt{failures: m.failures, phase: p.name, xid: o.XID, branch: o.BranchID, resource: protocol.HideCredentials(o.ResourceID)}
+}
+
+func (a *attempt) id() string { return a.xid + "/" + strconv.FormatInt(a.branch, 10) }
+
+func (a *attempt) attributes(more ...any) []any {
+	return append([]any{"xid", a.xid, "branch", a.branch, "resource", a.resource}, more...)
+}
+
+// watch counts the call as failing for as long as it hangs, until stopWatching.
+func (a *attempt) watch(ctx context.Context) {
+	began := time.Now()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.timer = time.AfterFunc(hangsAfter, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.timer == nil {
+			return
+		}
+		a.failures.Failed(ctx, a.resource, a.id(), "branch "+a.phase+" has not returned", a.attributes("after", time.Since(began).Round(time.Second))...)
+		a.timer.Reset(hangsAfter)
+	})
+}
+
+func (a *attempt) stopWatching() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.timer != nil {
+		a.timer.Stop()
+		a.timer = nil
+	}
+}
+
+// done records that the branch is not failing.
+func (a *attempt) done(ctx context.Context) { a.failures.Done(ctx, a.resource, a.id()) }
+
+// report logs a failed attempt: in summary if the coordinator retries it, and else in a line of its own.
+func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
+	message, attributes := "branch "+a.phase+" failed", a.attributes("status", status, "error", err)
+	if p, ok := errors.AsType[*panicError](err); ok {
+		message = "resource panicked"
+		attributes = a.attributes("phase", a.phase, "panic", p.value, "stack", string(p.stack))
+	}
+	switch {
+	case errors.Is(err, phasetwo.ErrSagaRunning):
+		a.done(ctx)
+		m.log.DebugContext(ctx, message, attributes...)
+	case final:
+		a.done(ctx)
+		m.log.WarnContext(ctx, message, attributes...)
+	default:
+		a.failures.Failed(ctx, a.resource, a.id(), message, attributes...)
+	}
+}
+
+// panicError is the panic of a resource's code.
+type panicError struct {
+	error
+	value any
+	stack []byte
+}
