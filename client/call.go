@@ -45,6 +45,8 @@ type request struct {
 	head ext.Head
 	// needs is what a node must support, or the request fails with errors.ErrUnsupported.
 	needs ext.Capabilities
+	// prefers is what the node of a begin should support, if any of the connected ones does.
+	prefers ext.Capabilities
 	// keptFor is how long the node may keep a reservation.
 	keptFor time.Duration
 }
@@ -63,6 +65,9 @@ func (r request) choose(last *link, v retryDecision) criteria {
 	switch {
 	case kindOf(r.message) == kindBegin:
 		c.fits = func(l *link) bool { return !l.leaving }
+		if r.prefers != 0 {
+			c.prefer = func(l *link) bool { return l.can.Has(r.prefers) && !l.unresponsive() }
+		}
 	case r.needs != 0:
 		c.prefer = func(l *link) bool { return l.can.Has(r.needs) }
 	case v == retryPreferQiao:

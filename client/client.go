@@ -29,6 +29,7 @@ type Client struct {
 	phaseTwo  *dispatcher
 	hazards   reporter
 	leases    leases
+	shortened shortenedTimeouts
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]

@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
@@ -29,6 +31,9 @@ func (s Sagas) Identity() (application, group string) {
 
 // Begin starts the global transaction of a saga and returns its XID. It is safe to retry: an orphaned transaction
 // times out.
+//
+// The time-out may be up to ten years. Seata's coordinator and Qiao's up to 0.4.0 hold 24.8 days. A time-out that is too
+// long is replaced by the coordinator's longest, and the first time that happens the Client logs a warning.
 func (s Sagas) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	return s.transactions.Begin(ctx, name, timeout)
 }
@@ -47,4 +52,27 @@ func (s Sagas) Report(ctx context.Context, x string, status protocol.GlobalStatu
 		return protocol.StatusUnKnown, err
 	}
 	return result.Status, nil
+}
+
+// shortenedTimeouts warns once of each reason for which a coordinator times out sooner than it was asked to.
+type shortenedTimeouts struct{ byCoordinator, byLimit sync.Once }
+
+// warn compares a time-out that does not fit Seata's field with the one that the coordinator has confirmed.
+func (s *shortenedTimeouts) warn(log *slog.Logger, name string, asked time.Duration, confirmed ext.Millis) {
+	const consequence = "If a saga is still open then, the coordinator shows it as timed out and keeps asking for its rollback, " +
+		"which the engine refuses until the saga's own deadline. "
+	switch {
+	case !confirmed.Valid:
+		s.byCoordinator.Do(func() {
+			log.Warn("the coordinator holds time-outs of at most 24.8 days, and uses that for a saga with a longer one. "+consequence+
+				"Upgrade all coordinators to a release of Qiao after 0.4.0, or shorten the saga's time-out",
+				"name", name, "timeout", asked, "coordinator_timeout", ext.MaxSeataTimeout)
+		})
+	case asked > ext.MaxTimeout:
+		s.byLimit.Do(func() {
+			log.Warn("the coordinator holds time-outs of at most ten years, and uses that for a saga with a longer one. "+consequence+
+				"Shorten the saga's time-out to ten years",
+				"name", name, "timeout", asked, "coordinator_timeout", ext.MaxTimeout)
+		})
+	}
 }

@@ -24,9 +24,11 @@ const unnamed = "default"
 // Begin is safe to retry: an orphaned transaction times out.
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	check := txlabel.CheckOf(ctx)
+	millis, long := ext.SplitTimeout(timeout)
 	answer, err := t.call(ctx, "begin", request{
-		message: &protocol.GlobalBegin{TimeoutMillis: int32(timeout.Milliseconds()), Name: cmp.Or(name, unnamed)},
-		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil}.Head(),
+		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, unnamed)},
+		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: long}.Head(),
+		prefers: ext.CanWaitLong.If(long.Valid),
 	})
 	if err != nil {
 		return "", err
@@ -38,7 +40,11 @@ func (t transactions) Begin(ctx context.Context, name string, timeout time.Durat
 	if _, _, err := xid.Parse(result.XID); err != nil {
 		return "", fmt.Errorf("%w: it answered begin with a %w", tm.ErrRefused, err)
 	}
-	check.Answered, check.Verdict = true, ext.ParseVerdict(answer.Head)
+	begun := ext.ParseBegun(answer.Head)
+	if long.Valid {
+		t.c.shortened.warn(t.c.log, name, timeout, begun.Timeout)
+	}
+	check.Answered, check.Verdict = true, begun.Verdict
 	if check.KeepAliveUntil != nil {
 		t.c.leases.add(lease{result.XID, time.Now(), check.KeepAliveUntil})
 	}

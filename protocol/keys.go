@@ -53,6 +53,7 @@ const (
 	HeadStatus       = "qiao-status"
 	HeadStore        = "qiao-store"
 	HeadTables       = "qiao-tables"
+	HeadTimeout      = "qiao-timeout"
 	HeadToken        = "qiao-token"
 	HeadUndelivered  = "qiao-undelivered"
 	HeadUnnamed      = "qiao-unnamed"

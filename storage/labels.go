@@ -23,6 +23,8 @@ const (
 	LabelResources = "on"
 	// LabelRestored is the time of the backup from which an undecided transaction was restored.
 	LabelRestored = "restored"
+	// LabelTimeout is a time-out in milliseconds that is too long for Global.TimeoutMillis.
+	LabelTimeout = "timeout"
 )
 
 const (

@@ -3,7 +3,9 @@ package storage
 import (
 	"errors"
 	"fmt"
+	"math"
 	"slices"
+	"strconv"
 
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -18,8 +20,7 @@ type Global struct {
 	Group         string
 	Name          string
 	BeganAt       int64
-	// TimeoutMillis counts from BeganAt: an undecided transaction is rolled
-	// back then.
+	// TimeoutMillis is the time-out as Seata's formats hold it, which is what Java and earlier releases see. Use Timeout.
 	TimeoutMillis int32
 	// DueAt is when the due-loop has to look at the transaction; 0 means never.
 	DueAt int64
@@ -30,8 +31,19 @@ type Global struct {
 	Labels   Labels
 }
 
+// Timeout returns the milliseconds from BeganAt to the Deadline. A time-out that does not fit TimeoutMillis leaves the
+// largest value there, and is in LabelTimeout.
+func (g *Global) Timeout() int64 {
+	if g.TimeoutMillis < math.MaxInt32 {
+		return int64(g.TimeoutMillis)
+	}
+	// ParseInt saturates, here at 139 years, so that a damaged label overflows no time.Duration.
+	long, _ := strconv.ParseInt(g.Labels.Get(LabelTimeout), 10, 43)
+	return max(long, math.MaxInt32)
+}
+
 // Deadline is the moment from which an undecided transaction is rolled back.
-func (g *Global) Deadline() int64 { return g.BeganAt + int64(g.TimeoutMillis) }
+func (g *Global) Deadline() int64 { return g.BeganAt + g.Timeout() }
 
 // Branch is one participant's part of a global transaction.
 type Branch struct {

@@ -27,11 +27,12 @@ const (
 	// Listed means that the peer has sent a list. Otherwise the rest of the set is what an older release may support.
 	Listed
 
-	CanWarn // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
+	CanWarn     // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
+	CanWaitLong // The node honours the `qiao-timeout` of a Begin.
 )
 
 // capabilityNames has the name of each bit. Extended and Listed have none.
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts"}
 
 // What this release supports.
 const (

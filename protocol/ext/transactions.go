@@ -1,6 +1,19 @@
 package ext
 
-import "github.com/qiao-tx/qiao/protocol"
+import (
+	"math"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+)
+
+// The longest time-outs.
+const (
+	// MaxSeataTimeout is the most that GlobalBegin's own field holds, 24.8 days.
+	MaxSeataTimeout = math.MaxInt32 * time.Millisecond
+	// MaxTimeout is the most that Begin holds: ten years, with the most leap days that they can have.
+	MaxTimeout = (10*365 + 3) * 24 * time.Hour
+)
 
 // Begin is on GlobalBegin. A begin that is sent twice starts two transactions, whatever its business key.
 type Begin struct {
@@ -13,18 +26,53 @@ type Begin struct {
 	Checked bool `head:"qiao-checked"`
 	// The begin counts as the transaction's first KeepAlive.
 	KeepAlive bool `head:"qiao-keep-alive"`
+	// A time-out that does not fit 32 bits. It counts only if the body has the largest that does, 2147483647. One of more
+	// than 3,653 days counts as that. The answer says whether it applies: see Begun.
+	Timeout Millis `head:"qiao-timeout"`
 }
 
 // Head encodes e.
 func (e Begin) Head() Head {
 	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked),
-		protocol.HeadKeepAlive, flagText(e.KeepAlive))
+		protocol.HeadKeepAlive, flagText(e.KeepAlive), protocol.HeadTimeout, e.Timeout.text())
 }
 
 // ParseBegin decodes h.
 func ParseBegin(h Head) Begin {
-	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != "", h[protocol.HeadKeepAlive] != ""}
+	timeout, valid := parseNumber(h[protocol.HeadTimeout], 64)
+	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != "", h[protocol.HeadKeepAlive] != "", Millis{timeout, valid}}
 }
+
+// SplitTimeout returns a time-out as GlobalBegin and Begin carry it. It rounds up, so that the coordinator does not give up
+// before the caller.
+func SplitTimeout(timeout time.Duration) (body int32, long Millis) {
+	millis := (min(timeout, MaxTimeout) + time.Millisecond - 1).Milliseconds()
+	if millis > math.MaxInt32 {
+		return math.MaxInt32, Millis{millis, true}
+	}
+	return int32(max(millis, math.MinInt32)), Millis{}
+}
+
+// LongTimeout returns the time-out that replaces the one in the body of the request, if any does.
+func (e Begin) LongTimeout(body int32) Millis {
+	if body != math.MaxInt32 || e.Timeout.N <= math.MaxInt32 {
+		return Millis{}
+	}
+	return Millis{min(e.Timeout.N, MaxTimeout.Milliseconds()), true}
+}
+
+// Begun is on the successful answer to GlobalBegin. That to a checked Begin also has a Verdict.
+type Begun struct {
+	// The time-out that applies instead of the one in the body of the request.
+	Timeout Millis `head:"qiao-timeout"`
+	Verdict
+}
+
+// Head encodes e.
+func (e Begun) Head() Head { return put(e.Verdict.Head(), protocol.HeadTimeout, e.Timeout.text()) }
+
+// ParseBegun decodes h.
+func ParseBegun(h Head) Begun { return Begun{ParseBegin(h).Timeout, ParseVerdict(h)} }
 
 // Commit is on GlobalCommit.
 type Commit struct {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -141,7 +142,11 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	if from.overHTTP() {
 		labels = labels.With(storage.LabelClaim, more.Idempotency)
 	}
-	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
+	long := more.LongTimeout(m.TimeoutMillis)
+	if long.Valid {
+		labels = labels.With(storage.LabelTimeout, strconv.FormatInt(long.N, 10))
+	}
+	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, long: long, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 		Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),
 	}}
@@ -158,6 +163,7 @@ type beginRequest struct {
 	qiao    bool
 	http    bool
 	checked bool
+	long    ext.Millis
 	lease   *initiatorLease
 	asked   time.Time
 	reply   Replier
@@ -178,7 +184,7 @@ func (b *beginRequest) onReply(r txn.Reply, err error) {
 		if b.lease != nil { // only now, as the store may have taken long
 			c.initiators.renew(result.XID, *b.lease)
 		}
-		b.reply(result, ext.Verdict{Compared: b.checked}.Head())
+		b.reply(result, ext.Begun{Verdict: ext.Verdict{Compared: b.checked}, Timeout: b.long}.Head())
 		return
 	}
 	b.reply(result, c.refusal(b.qiao, b.http, txn.Reply{}, err)) // an XID that is taken is no reason to give up

@@ -40,7 +40,7 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 		g.Labels = g.Labels.WithResources(s.Branches)
 	}
 	return record{
-		began: g.BeganAt, ended: b.At, timeout: int64(g.TimeoutMillis), outcome: b.Finish.Outcome, xid: b.XID,
+		began: g.BeganAt, ended: b.At, timeout: g.Timeout(), outcome: b.Finish.Outcome, xid: b.XID,
 		application: clip(g.ApplicationID), group: clip(g.Group), name: clip(g.Name), labels: g.Labels,
 		participants: s.Participants(),
 	}

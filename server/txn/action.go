@@ -28,11 +28,16 @@ var (
 		if timeout < 1 {
 			timeout = st.DefaultTimeoutMillis
 		}
-		*st.global() = storage.Global{
+		g := st.global()
+		*g = storage.Global{
 			ID: e.ID, Status: protocol.StatusBegin,
 			ApplicationID: e.ApplicationID, Group: e.Group, Name: e.Name, Labels: e.Labels,
-			BeganAt: st.now, TimeoutMillis: timeout, DueAt: st.now + int64(timeout),
+			BeganAt: st.now, TimeoutMillis: timeout,
 		}
+		g.DueAt = g.Deadline()
+	}}
+	awaitDeadline = action{name: "schedule the time-out", run: func(st *step) {
+		st.global().DueAt = st.s.Global.Deadline()
 	}}
 	addBranch = action{name: "add the branch and its row locks", run: func(st *step) {
 		e := st.event.(*Register)

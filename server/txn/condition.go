@@ -17,6 +17,11 @@ var (
 	timeUp = &condition{"the time-out has passed", func(st *step) bool {
 		return st.now >= st.s.Global.Deadline()
 	}}
+	// An earlier release that has adopted a write of Java's schedules a long time-out at the largest that it knows.
+	dueEarly = &condition{"the transaction is due before its time-out", func(st *step) bool {
+		g := &st.s.Global
+		return g.DueAt != 0 && g.DueAt <= st.now
+	}}
 	idle = &condition{"no branch needs a request", func(st *step) bool {
 		return noOrders(st.s, nothingToDo)
 	}}

@@ -98,7 +98,7 @@ func (st *step) verdict(rollback bool, s protocol.BranchStatus) verdict {
 		return branchHopeless
 	case !rollback && s == protocol.BranchPhaseTwoCommitFailedXAERNOTARetryable,
 		rollback && s == protocol.BranchPhaseTwoRollbackFailedXAERNOTARetryable:
-		if st.now > st.s.Global.Deadline()+max(st.NotFoundGraceMillis, int64(st.s.Global.TimeoutMillis)) {
+		if st.now > st.s.Global.Deadline()+max(st.NotFoundGraceMillis, st.s.Global.Timeout()) {
 			return branchDone
 		}
 	}

@@ -16,7 +16,7 @@ type Begin struct {
 	ApplicationID string
 	Group         string
 	Name          string
-	// TimeoutMillis below 1 means the default, one minute.
+	// TimeoutMillis below 1 means the default, one minute. Labels may have a longer one: see storage.Global.Timeout.
 	TimeoutMillis int32
 	Labels        storage.Labels
 }

@@ -81,7 +81,7 @@ func Unawaited(s *storage.State) bool {
 // Lingers reports whether a transaction has used up half of its time without a decision. Of a saga its application
 // knows for what it waits, which may be a person.
 func Lingers(s *storage.State, now int64) bool {
-	return phaseOf(s) == undecided && !IsSaga(s) && 2*(now-s.Global.BeganAt) > int64(s.Global.TimeoutMillis)
+	return phaseOf(s) == undecided && !IsSaga(s) && 2*(now-s.Global.BeganAt) > s.Global.Timeout()
 }
 
 // Parked reports whether a transaction waits for an operator.

@@ -41,6 +41,7 @@ var table = [...][]transition{
 		{on: onAnswers},
 		{on: onTick, when: timeUpAndIdle, do: []action{finish(protocol.StatusTimeoutRollbacked)}},
 		{on: onTick, when: timeUp, do: []action{become(protocol.StatusTimeoutRollbacking), dropIdle, orderRollback}},
+		{on: onTick, when: dueEarly, do: []action{awaitDeadline}},
 		{on: onTick},
 	}, registrations, undecidedOperations, reports, sagaReports),
 	committing: concat([]transition{

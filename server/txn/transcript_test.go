@@ -38,7 +38,7 @@ type transcript struct {
 
 // run carries out one command. "new" forgets the transaction; "parallel" has
 // branches of different resources ordered at once; "xa-failure-rolls-back" turns that setting on;
-// "status" writes a status of the transaction or a branch that this machine does not; all others are events.
+// "status" writes a status of the transaction or a branch that this machine does not, and "due" a due time; all others are events.
 func (x *transcript) run() string {
 	x.out.Reset()
 	if x.d.Cmd == "new" {
@@ -62,6 +62,11 @@ func (x *transcript) run() string {
 		} else {
 			x.state.Global.Status = x.globalStatus("is")
 		}
+		x.printState()
+		return x.out.String()
+	}
+	if x.d.Cmd == "due" {
+		x.state.Global.DueAt = int64(x.number("at", 0))
 		x.printState()
 		return x.out.String()
 	}
@@ -93,7 +98,8 @@ func (x *transcript) event() Event {
 	switch x.d.Cmd {
 	case "begin":
 		return &Begin{XID: testXID, ID: 1, ApplicationID: "app", Group: "group",
-			Name: x.text("name", "order"), TimeoutMillis: int32(x.number("timeout", 60_000))}
+			Name: x.text("name", "order"), TimeoutMillis: int32(x.number("timeout", 60_000)),
+			Labels: storage.Labels("").With(storage.LabelTimeout, x.text("long-timeout", ""))}
 	case "register":
 		return x.register()
 	case "report":

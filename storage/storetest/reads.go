@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"math"
+	"strconv"
 
 	"github.com/stretchr/testify/require"
 
@@ -130,4 +131,25 @@ func testStats(w *world) {
 	})
 	two = w.apply(two, &storage.Batch{Remove: []int64{two.Branches[1].ID}})
 	require.EqualValues(w, len(two.Branches), w.store.Stats().Branches)
+}
+
+// testLongTimeout: a time-out that does not fit Seata's column is kept, and nothing is due before it.
+func testLongTimeout(w *world) {
+	const tenYears = 3653 * 24 * 3600 * 1000
+	b := w.begun()
+	b.Global.TimeoutMillis = math.MaxInt32
+	b.Global.Labels = b.Global.Labels.With(storage.LabelTimeout, strconv.FormatInt(tenYears, 10))
+	b.Global.DueAt = startMillis + tenYears
+	s := w.apply(storage.State{}, b)
+	s = w.apply(s, &storage.Batch{Add: []storage.Branch{w.branch("")}})
+	w.twice(func() {
+		loaded := w.load(s.XID)
+		require.EqualValues(w, startMillis+tenYears, loaded.Global.Deadline())
+		due, err := w.store.Due(w.Context(), startMillis+tenYears-1, 10)
+		require.NoError(w, err)
+		require.Empty(w, due)
+		due, err = w.store.Due(w.Context(), startMillis+tenYears, 10)
+		require.NoError(w, err)
+		require.Equal(w, []string{s.XID}, due)
+	})
 }

@@ -65,6 +65,7 @@ func Run(t *testing.T, open func(t *testing.T) Factory, only ...string) {
 		{"CheckLocks", testCheckLocks},
 		{"CheckTables", testCheckTables},
 		{"Due", testDue},
+		{"LongTimeout", testLongTimeout},
 		{"Scan", testScan},
 		{"ScanLocks", testScanLocks},
 		{"LastID", testLastID},

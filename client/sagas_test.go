@@ -1,0 +1,110 @@
+package client_test
+
+import (
+	"log/slog"
+	"math"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/rpc"
+)
+
+const day = 24 * time.Hour
+
+// startPatientTC starts a node that holds long time-outs. Its leader is of an earlier release unless it confirms.
+func startPatientTC(t *testing.T, confirms bool) *fakeTC {
+	tc := startTC(t)
+	tc.on(func(r rpc.Request) (answer, bool) {
+		a := tc.succeed(r)
+		switch m := r.Message.(type) {
+		case *protocol.RegisterTM:
+			a.head = ext.Welcome{Capabilities: ext.Node | ext.CanWaitLong}.Head()
+		case *protocol.GlobalBegin:
+			if confirms {
+				a.head = ext.Begun{Timeout: ext.ParseBegin(r.Head).LongTimeout(m.TimeoutMillis)}.Head()
+			}
+		}
+		return a, true
+	})
+	return tc
+}
+
+func TestASagasTimeoutNeverWraps(t *testing.T) {
+	for _, test := range []struct {
+		timeout time.Duration
+		body    int32
+		head    string
+	}{
+		{0, 0, ""},
+		{time.Microsecond, 1, ""},
+		{time.Minute, 60_000, ""},
+		{ext.MaxSeataTimeout, math.MaxInt32, ""},
+		{ext.MaxSeataTimeout + 1, math.MaxInt32, "2147483648"},
+		{30 * day, math.MaxInt32, "2592000000"},
+		{365 * day, math.MaxInt32, "31536000000"},
+		{math.MaxInt64, math.MaxInt32, "315619200000"},
+		{-30 * day, math.MinInt32, ""},
+	} {
+		tc := startPatientTC(t, true)
+		_, err := open(t, client.Config{}, tc).Saga().Begin(t.Context(), "order", test.timeout)
+		require.NoError(t, err)
+		begin := requests[*protocol.GlobalBegin](tc)[0]
+		require.Equal(t, test.body, begin.Message.(*protocol.GlobalBegin).TimeoutMillis, test.timeout)
+		require.Equal(t, test.head, begin.Head[protocol.HeadTimeout], test.timeout)
+	}
+}
+
+func TestAShortenedTimeoutIsLoggedOnce(t *testing.T) {
+	current := func(t *testing.T) *fakeTC { return startPatientTC(t, true) }
+	java := func(t *testing.T) *fakeTC {
+		tc := reserveTC(t)
+		tc.java = true
+		tc.start()
+		return tc
+	}
+	for name, test := range map[string]struct {
+		start   func(*testing.T) *fakeTC
+		timeout time.Duration
+		warning string
+	}{
+		"ten years":       {current, ext.MaxTimeout, ""},
+		"never":           {current, math.MaxInt64, "at most ten years"},
+		"Java, 24 days":   {java, 24 * day, ""},
+		"Java":            {java, 30 * day, "at most 24.8 days"},
+		"earlier release": {startTC, math.MaxInt64, "at most 24.8 days"},
+		"earlier leader":  {func(t *testing.T) *fakeTC { return startPatientTC(t, false) }, 30 * day, "at most 24.8 days"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log strings.Builder
+			logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+			c := open(t, client.Config{Logger: logger}, test.start(t))
+			for range 3 {
+				_, err := c.Saga().Begin(t.Context(), "order", test.timeout)
+				require.NoError(t, err)
+			}
+			require.NoError(t, c.Close(t.Context()))
+			require.Equal(t, min(len(test.warning), 1), strings.Count(log.String(), "holds time-outs"), log.String())
+			require.Contains(t, log.String(), test.warning)
+		})
+	}
+}
+
+func TestALongTimeoutGoesToANodeThatHoldsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		earlier, current := startTC(t), startPatientTC(t, true)
+		c := open(t, client.Config{}, earlier, current)
+		synctest.Wait() // until both are connected
+		for range 30 {
+			_, err := c.Saga().Begin(t.Context(), "order", 30*day)
+			require.NoError(t, err)
+		}
+		require.Len(t, requests[*protocol.GlobalBegin](current), 30)
+	})
+}
