@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"github.com/qiao-tx/qiao/internal/placeholder"
@@ -33,6 +34,21 @@ func (d database) warnOfShardingProxy(ctx context.Context, table string) {
 	if d.driver != "sqlite" {
 		shardproxy.Warn(outside(ctx), d.db, d.driver == "pgx", table)
 	}
+}
+
+// readName returns the name of the database, with PostgreSQL's schema unless that is "public". The name is only a
+// label, so the driver's will do if a proxy refuses the query.
+func (d database) readName(ctx context.Context) string {
+	query := map[string]string{
+		"mysql":  "SELECT DATABASE()",
+		"pgx":    "SELECT concat_ws('.', current_database(), NULLIF(current_schema(), 'public'))",
+		"sqlite": "SELECT file FROM pragma_database_list WHERE name = 'main'",
+	}[d.driver]
+	var name string
+	if err := d.db.QueryRowContext(outside(ctx), query).Scan(&name); err != nil || name == "" {
+		return d.driver
+	}
+	return filepath.Base(name)
 }
 
 // hasTable asks the catalogue, because PostgreSQL logs every query of a missing table.

@@ -26,8 +26,8 @@ type dueMessage struct {
 
 // delayedScan is the relay's way through the due messages, a page in each round.
 type delayedScan struct {
-	hasTable, failing bool
-	next              time.Time
+	hasTable bool
+	next     time.Time
 	// after lets it pass the messages of transactions that hang.
 	after dueMessage
 }
@@ -48,12 +48,10 @@ func (r *Relay) queueDue(ctx context.Context) {
 			err = r.out.moveCommitted(ctx, slices.Clone(page))
 		}
 	}
-	if err != nil && !s.failing && !r.closing.fired() {
-		r.cfg.Logger.Warn("the outbox relay cannot queue delayed messages; it tries again", "table", delayedTable, "error", err)
-	}
+	r.logOutcome(ctx, delayedTable, "the outbox relay cannot queue delayed messages; it tries again", err, "table", delayedTable)
 	switch {
 	case err != nil || !s.hasTable:
-		*s = delayedScan{failing: err != nil, next: now.Add(delayedRetry)}
+		*s = delayedScan{next: now.Add(delayedRetry)}
 	case len(page) == perStatement:
 		*s = delayedScan{hasTable: true, after: page[len(page)-1]}
 	default:
@@ -73,14 +71,20 @@ func (o *Outbox) duePage(ctx context.Context, after dueMessage, now time.Time) (
 	return page, err
 }
 
-// moveCommitted moves the messages whose global transactions have ended. A rollback would not find one that has moved.
-func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
+// withoutUndecided removes the messages whose global transactions have not ended.
+func (o *Outbox) withoutUndecided(ctx context.Context, page []dueMessage) ([]dueMessage, error) {
 	writers := map[string]bool{}
 	for _, m := range page {
 		writers[m.xid] = true
 	}
 	open, err := o.open(ctx, writers)
-	if page = slices.DeleteFunc(page, func(m dueMessage) bool { return open[m.xid] }); err != nil || len(page) == 0 {
+	return slices.DeleteFunc(page, func(m dueMessage) bool { return open[m.xid] }), err
+}
+
+// moveCommitted moves the messages whose global transactions have ended. A rollback would not find one that has moved.
+func (o *Outbox) moveCommitted(ctx context.Context, page []dueMessage) error {
+	page, err := o.withoutUndecided(ctx, page)
+	if err != nil || len(page) == 0 {
 		return err
 	}
 	tx, err := o.db.BeginTx(ctx, nil)

@@ -63,8 +63,8 @@ func (f *failures) accepted(batch []*entry) {
 	delete(f.topics, batch[0].topic)
 }
 
-// retain forgets all messages and topics but those of entries.
-func (f *failures) retain(entries []entry) {
+// retain forgets all messages and topics but those of entries, and returns the ids of the forgotten messages.
+func (f *failures) retain(entries []entry) (gone []int64) {
 	messages, topics := map[int64]*failure{}, map[string]*failure{}
 	for _, e := range entries {
 		if m := f.messages[e.id]; m != nil {
@@ -74,7 +74,13 @@ func (f *failures) retain(entries []entry) {
 			topics[e.topic] = t
 		}
 	}
+	for id := range f.messages {
+		if messages[id] == nil {
+			gone = append(gone, id)
+		}
+	}
 	f.messages, f.topics = messages, topics
+	return gone
 }
 
 // due returns the suspect to send now: an untried one if possible, and the one that has waited longest. If none is

@@ -51,10 +51,14 @@ type Outbox struct {
 	database
 	// locking has a query answered by the primary, also behind a proxy that sends reads to replicas.
 	locking string
+	// name is that of the database, for metrics and logs.
+	name string
 }
 
 // Open returns the outbox of a database, whose tables CreateTables has made. Driver is
 // "mysql" (MariaDB too), "pgx" or "sqlite".
+//
+// Until db is closed, the unsent messages are counted whenever OpenTelemetry's global MeterProvider collects metrics.
 func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 	if _, err := DDL(driver); err != nil {
 		return nil, err
@@ -71,6 +75,8 @@ func Open(ctx context.Context, db *sql.DB, driver string) (*Outbox, error) {
 		}
 	}
 	o.warnOfShardingProxy(ctx, "qiao_outbox")
+	o.name = o.readName(ctx)
+	observe(o)
 	return o, nil
 }
 

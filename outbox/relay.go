@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strconv"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backlog"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -71,6 +73,8 @@ type Relay struct {
 	cfg   RelayConfig
 	now   func() time.Time
 	lease lease
+	// log summarizes lasting failures: of each message, of the rounds, and of the delayed table.
+	log *backlog.Failures
 
 	queue   queue
 	failed  failures
@@ -109,6 +113,7 @@ func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) 
 	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), duration: cfg.Lease},
 		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*failure{}},
 		batchSize: min(firstBatchSize, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
+	r.log = backlog.NewFailureLog(backlog.Outbox, cfg.Logger)
 	r.closing, r.canceling = newEvent(), newEvent()
 	return r, nil
 }
@@ -162,12 +167,10 @@ func (r *Relay) run(ctx context.Context) {
 	defer close(r.stopped)
 	for troubles := 0; !r.closing.fired(); {
 		wait, err := r.round(ctx)
+		r.logOutcome(ctx, "round", "the relay of the outbox cannot work; it tries again", err)
 		if err != nil && !r.closing.fired() {
 			troubles++
 			wait = pause(troubles)
-			if troubles == 1 {
-				r.cfg.Logger.Warn("the relay of the outbox cannot work; it tries again", "error", err)
-			}
 		} else {
 			troubles = 0
 		}
@@ -180,6 +183,22 @@ func (r *Relay) run(ctx context.Context) {
 		r.stopErr = fmt.Errorf("outbox: stop the relay: %w", err)
 		r.cfg.Logger.Warn("the outbox relay did not stop cleanly; messages may be late or repeated", "error", err)
 	}
+}
+
+// logOutcome logs the failure of a recurring task in summary, or its end if err is nil.
+func (r *Relay) logOutcome(ctx context.Context, task, text string, err error, args ...any) {
+	switch {
+	case r.closing.fired(): // closing cancels statements
+	case err == nil:
+		r.log.Done(ctx, r.out.name, task)
+	default:
+		r.log.Failed(ctx, r.out.name, task, text, append(args, "database", r.out.name, "error", err)...)
+	}
+}
+
+// forgetFailure ends the failure of a message in the log.
+func (r *Relay) forgetFailure(ctx context.Context, id int64) {
+	r.log.Done(ctx, r.out.name, strconv.FormatInt(id, 10))
 }
 
 // handOver deletes what was sent and releases the lease. It tries both even if ctx has ended.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"runtime/debug"
+	"strconv"
 	"time"
 )
 
@@ -64,6 +64,7 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
 	r.batchSize = int(min(fitting+1, float64(min(2*r.batchSize, r.cfg.Batch))))
 	r.failed.accepted(batch)
+	r.forgetFailure(ctx, batch[0].id)
 	r.queue.remove(batch)
 	r.sent = rows
 	return 0, r.deleteSent(ctx)
@@ -79,7 +80,9 @@ func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration,
 			return nil, 0, err
 		}
 		if refreshed && !q.partial {
-			r.failed.retain(q.entries)
+			for _, id := range r.failed.retain(q.entries) {
+				r.forgetFailure(ctx, id)
+			}
 		}
 		batch = q.batch(r.batchSize, &r.failed)
 	}
@@ -141,27 +144,29 @@ func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took 
 }
 
 // blame records in the table why m, the only message of batch, has failed, and sets it aside if it is time.
-func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) error {
+func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause error) (err error) {
 	id := batch[0].id
 	f := r.failed.messages[id]
 	counts := f != nil && f.isolated
 	hopeless := errors.Is(cause, ErrRefused) || errors.Is(cause, errUnreadable)
-	if !hopeless && !counts && f.times > 1 {
-		return nil // the broker may be down
+	var aside bool
+	if hopeless || counts || f.times == 1 { // otherwise the broker may be down
+		ctx, cancel := context.WithTimeout(ctx, databaseWait)
+		defer cancel()
+		aside, err = r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
+		if err != nil {
+			return err
+		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, databaseWait)
-	defer cancel()
-	aside, err := r.out.recordFailure(ctx, id, counts, hopeless, r.cfg.Attempts, cause)
-	if err != nil {
-		return err
+	details := []any{"message", m.ID, "topic", m.Topic, "key", m.Key, "xid", m.XID, "error", cause}
+	if !aside {
+		r.log.Failed(ctx, r.out.name, strconv.FormatInt(id, 10), "a message of the outbox was not sent; the relay tries again", details...)
+		return nil
 	}
-	level, text := slog.LevelWarn, "a message of the outbox was not sent; the relay tries again"
-	if aside {
-		level, text = slog.LevelError, "a message of the outbox is set aside: somebody has to look at it"
-		r.queue.remove(batch)
-		delete(r.failed.messages, id)
-	}
-	r.cfg.Logger.Log(ctx, level, text, "message", m.ID, "topic", m.Topic, "key", m.Key, "xid", m.XID, "error", cause)
+	r.cfg.Logger.ErrorContext(ctx, "a message of the outbox is set aside: somebody has to look at it", details...)
+	r.queue.remove(batch)
+	delete(r.failed.messages, id)
+	r.forgetFailure(ctx, id)
 	return nil
 }
 

@@ -23,6 +23,8 @@ type Failures struct {
 	kind   Kind
 	log    *slog.Logger
 	expiry time.Duration
+	// logOnly keeps the items out of the metrics.
+	logOnly bool
 	// tracked counts the items, so that a success takes no lock while nothing fails.
 	tracked atomic.Int64
 
@@ -50,6 +52,13 @@ func NewFailures(kind Kind, log *slog.Logger, expiry time.Duration) *Failures {
 	return &Failures{kind: kind, log: log, expiry: expiry, byResource: map[string]*incident{}}
 }
 
+// NewFailureLog returns a Failures that only logs, for work that a Source counts already. Its items do not expire.
+func NewFailureLog(kind Kind, log *slog.Logger) *Failures {
+	f := NewFailures(kind, log, 0)
+	f.logOnly = true
+	return f
+}
+
 // Failed records a failed attempt. It logs the message with args as a warning, as part of a summary, or at debug level.
 func (f *Failures) Failed(ctx context.Context, resource, id, message string, args ...any) {
 	level, summary := f.record(resource, id, time.Now())
@@ -59,7 +68,7 @@ func (f *Failures) Failed(ctx context.Context, resource, id, message string, arg
 func (f *Failures) record(resource, id string, now time.Time) (level slog.Level, summary []any) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.stopObserving == nil {
+	if f.stopObserving == nil && !f.logOnly {
 		f.stopObserving = Observe(f.samples)
 	}
 	in := f.byResource[resource]
@@ -105,7 +114,7 @@ func (in *incident) summarize(now time.Time) []any {
 
 func (in *incident) oldest() (first time.Time) {
 	for _, it := range in.items {
-		first = earlier(first, it.first)
+		first = Earlier(first, it.first)
 	}
 	return first
 }

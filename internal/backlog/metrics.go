@@ -89,12 +89,12 @@ func merge(samples []Sample, s Sample) []Sample {
 		return append(samples, s)
 	}
 	samples[i].Size += s.Size
-	samples[i].Oldest = earlier(samples[i].Oldest, s.Oldest)
+	samples[i].Oldest = Earlier(samples[i].Oldest, s.Oldest)
 	return samples
 }
 
-// earlier returns the earlier of two times, ignoring a zero one.
-func earlier(a, b time.Time) time.Time {
+// Earlier returns the earlier of two times, ignoring a zero one.
+func Earlier(a, b time.Time) time.Time {
 	if a.IsZero() || !b.IsZero() && b.Before(a) {
 		return b
 	}

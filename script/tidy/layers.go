@@ -200,7 +200,7 @@ func Packages() []Package {
 		{"datasource/pgx", false, "AT on a pool with pgx's own methods", []string{"datasource"}},
 
 		{"outbox", false, "sends messages to a broker when the transactions that wrote them have committed",
-			[]string{"datasource/wrap", "internal/shardproxy", "script/client/outbox/db", "script/ddl"}},
+			[]string{"datasource/wrap", "internal/backlog", "internal/shardproxy", "script/client/outbox/db", "script/ddl"}},
 		{"script/client/outbox/db", false, "SQL scripts with the tables of the outbox", nil},
 
 		{"client", false, "connects to the coordinators, and provides tm and rm over these connections",

@@ -1,0 +1,164 @@
+package outbox
+
+import (
+	"context"
+	"database/sql"
+	"log/slog"
+	"maps"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"weak"
+
+	"github.com/qiao-tx/qiao/internal/backlog"
+)
+
+// collectWait is how long a collection of metrics waits for the databases. A later answer serves the next one.
+const collectWait = 2 * time.Second
+
+// monitors has a monitor for each pool on which an outbox was opened. It belongs to no Relay, because the messages of
+// a process without one must be seen, too, and to no Outbox, because that has no Close.
+var monitors = struct {
+	sync.Mutex
+	byPool map[weak.Pointer[sql.DB]]*monitor
+}{byPool: map[weak.Pointer[sql.DB]]*monitor{}}
+
+var observeMonitors = sync.OnceFunc(func() { backlog.Observe(collect) })
+
+// monitor counts the messages of one outbox when metrics are collected.
+type monitor struct {
+	pool         weak.Pointer[sql.DB]
+	driver, name string
+	log          *backlog.Failures
+
+	mu sync.Mutex
+	// last is nil until the database has answered once.
+	last *census
+	// unknownSince is when the first count after last began, or zero.
+	unknownSince time.Time
+	// counting is closed when the running count ends. It is nil if there is none.
+	counting chan struct{}
+}
+
+// observe adds o to the metrics until its pool is closed.
+func observe(o *Outbox) {
+	observeMonitors()
+	pool := weak.Make(o.db)
+	monitors.Lock()
+	defer monitors.Unlock()
+	if monitors.byPool[pool] == nil {
+		monitors.byPool[pool] = &monitor{pool: pool, driver: o.driver, name: o.name,
+			log: backlog.NewFailureLog(backlog.Outbox, slog.Default())}
+		runtime.AddCleanup(o.db, forget, pool)
+	}
+}
+
+func forget(pool weak.Pointer[sql.DB]) {
+	monitors.Lock()
+	defer monitors.Unlock()
+	delete(monitors.byPool, pool)
+}
+
+func allMonitors() []*monitor {
+	monitors.Lock()
+	defer monitors.Unlock()
+	return slices.Collect(maps.Values(monitors.byPool))
+}
+
+// collect asks all databases at once, so that one which hangs hides no other.
+func collect(ctx context.Context) []backlog.Sample {
+	ctx, cancel := context.WithTimeout(ctx, collectWait)
+	defer cancel()
+	var counts []<-chan struct{}
+	for _, m := range allMonitors() {
+		counts = append(counts, m.startCount())
+	}
+	for _, done := range counts {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
+	// Two pools may lead to one table, so the sizes of databases with the same name are not added.
+	worst := map[backlog.Sample]backlog.Sample{}
+	for _, m := range allMonitors() {
+		for _, s := range m.samples() {
+			series := backlog.Sample{Kind: s.Kind, Resource: s.Resource}
+			s.Size = max(s.Size, worst[series].Size)
+			s.Oldest = backlog.Earlier(s.Oldest, worst[series].Oldest)
+			worst[series] = s
+		}
+	}
+	return slices.Collect(maps.Values(worst))
+}
+
+// startCount begins a count unless one is running.
+func (m *monitor) startCount() (done <-chan struct{}) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.counting == nil {
+		m.counting = make(chan struct{})
+		m.unknownSince = backlog.Earlier(m.unknownSince, time.Now())
+		go m.count(m.last)
+	}
+	return m.counting
+}
+
+func (m *monitor) count(previous *census) {
+	defer m.endCount()
+	db := m.pool.Value()
+	if db == nil {
+		forget(m.pool)
+		return
+	}
+	ctx, cancel := context.WithTimeout(outside(context.Background()), databaseWait)
+	defer cancel()
+	o := &Outbox{database: database{db, m.driver}}
+	c, err := o.takeCensus(ctx, previous)
+	switch {
+	case err == nil:
+		m.log.Done(ctx, m.name, "count")
+		m.record(c)
+	case strings.HasSuffix(err.Error(), "sql: database is closed"): // database/sql does not export this error
+		forget(m.pool)
+	default:
+		m.log.Failed(ctx, m.name, "count", "the messages of the outbox cannot be counted; its metrics report them as overdue",
+			"database", m.name, "error", err)
+	}
+}
+
+func (m *monitor) record(c *census) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.last = c
+	m.unknownSince = time.Time{}
+}
+
+func (m *monitor) endCount() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	close(m.counting)
+	m.counting = nil
+}
+
+// samples returns the last count. While the database does not answer, a message may be waiting in it, so at least
+// one is reported, with an age that grows.
+func (m *monitor) samples() (all []backlog.Sample) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var due tally
+	if m.last != nil {
+		due = m.last.due
+		all = append(all, m.sample(backlog.OutboxSetAside, m.last.aside))
+	}
+	if !m.unknownSince.IsZero() {
+		due = tally{max(due.size, 1), backlog.Earlier(due.oldest, m.unknownSince)}
+	}
+	return append(all, m.sample(backlog.Outbox, due))
+}
+
+func (m *monitor) sample(kind backlog.Kind, t tally) backlog.Sample {
+	return backlog.Sample{Kind: kind, Resource: m.name, Size: t.size, Oldest: t.oldest}
+}
