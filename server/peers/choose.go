@@ -23,8 +23,10 @@ var ErrNoChannel = errors.New("no connected client serves the resource")
 // The channel is the one of clientID, which registered the branch, or else one of the same application on the same
 // address, of the same application, and, if reach allows it or without a clientID, of another one. Of equals, one of a
 // client that is connected here comes before one at another node. Where there is none, it is one of the application
-// that does not name its resources. A process that fails again and again to undo branches of AT is passed over for
-// others of its application. A resource id with an address such as localhost may mean another database on each machine.
+// that does not name its resources. Except under XA, a request that has failed goes to the application's other
+// processes in turn, and a process that keeps failing is passed over (failing.go).
+//
+// A resource id with an address such as localhost may mean another database on each machine.
 // So a phase-two request for it goes to another application only on the machine of clientID: elsewhere that would find
 // nothing to undo, and answer that it is done.
 func (r *Registry) Send(resourceID, clientID string, reach txn.Reach, order protocol.Message,
@@ -50,17 +52,18 @@ func (r *Registry) send(s *request, ended []*Channel) {
 		s.done(nil, r.noChannel(s, ended))
 		return
 	}
-	undo := isUndo(s.order)
-	if undo {
-		c = r.fallbackFor(c, s, ended)
+	branch, moves := movable(s.order)
+	if moves {
+		c = r.avoidFailing(c, s, branch, ended)
 	}
+	sent := time.Now()
 	c.carrier.Go(s.order, s.timeout, func(answer protocol.Message, err error) {
 		if errors.Is(err, ErrEnded) {
 			r.send(s, append(ended, c))
 			return
 		}
-		if undo {
-			c.recordRollback(s.resourceID, answer, err)
+		if moves {
+			r.failed.record(c, s.resourceID, branch, sent, answer)
 		}
 		if err == nil {
 			if err = checkAnswer(s.order, answer); err != nil {
@@ -117,12 +120,12 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	hostFits := func(key hostKey) bool {
 		return key.application == application || anyApplication && (!local || key.ip == wanted.ip)
 	}
-	best := r.nearest(resourceID, wanted, rankNone, hostFits, fits)
+	best := r.nearest(resourceID, wanted, hostFits, fits)
 	if best != nil {
 		return best
 	}
 	if parts := splitResources(resourceID); len(parts) > 1 { // a registration has split it, and only one node knows what Prove has added
-		best = r.nearest(parts[0], wanted, rankNone, hostFits, func(c *Channel) bool {
+		best = r.nearest(parts[0], wanted, hostFits, func(c *Channel) bool {
 			return fits(c) && !slices.ContainsFunc(parts, func(part string) bool { return !c.serves(part) })
 		})
 	}
@@ -132,8 +135,9 @@ func (r *Registry) choose(resourceID, clientID string, reach txn.Reach, excluded
 	return best
 }
 
-// nearest picks the channel with the best rank below limit among those that fit, on hosts that fit, or returns nil. The caller holds mu.
-func (r *Registry) nearest(resource string, wanted hostKey, limit int, hostFits func(hostKey) bool, fits func(*Channel) bool) (best *Channel) {
+// nearest picks the channel with the best rank among those that fit, on hosts that fit, or returns nil. The caller holds mu.
+func (r *Registry) nearest(resource string, wanted hostKey, hostFits func(hostKey) bool, fits func(*Channel) bool) (best *Channel) {
+	limit := rankNone
 	for key, h := range r.resources[resource] {
 		if !hostFits(key) {
 			continue

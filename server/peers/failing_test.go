@@ -1,7 +1,8 @@
 package peers
 
 import (
-	"errors"
+	"net/netip"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -9,56 +10,159 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/server/txn"
 )
 
-// rollBack orders a process to roll a branch back until the order succeeds, and returns who got it.
-func (w *world) rollBack(t *testing.T, typ protocol.BranchType, resource, client string, reaches map[*Channel]bool) (asked []*Channel) {
-	t.Helper()
-	for c := range reaches {
-		c.conn.(*fakeConn).answer = func(m protocol.Message) (protocol.Message, error) {
-			asked = append(asked, c)
-			o := m.(*protocol.BranchRollback)
-			outcome := protocol.BranchOutcome{XID: o.XID, BranchID: o.BranchID, Status: protocol.BranchPhaseTwoRollbacked}
-			if !reaches[c] && len(asked)%2 == 0 {
-				return nil, errors.New("no answer in time")
-			} else if !reaches[c] {
-				outcome.Status = protocol.BranchPhaseTwoRollbackFailedRetryable
-			}
-			return &protocol.BranchRollbackResult{BranchOutcome: outcome}, nil
-		}
-	}
-	order := &protocol.BranchRollback{BranchOrder: protocol.BranchOrder{XID: "h:1:2", BranchID: 3, Type: typ, ResourceID: resource}}
-	for done := false; !done && len(asked) < 5; {
-		w.Send(resource, client, txn.SameApplication, order, time.Second, func(answer protocol.Message, err error) {
-			done = err == nil && answer.(*protocol.BranchRollbackResult).Status == protocol.BranchPhaseTwoRollbacked
-		})
-	}
-	return asked
+const localDatabase = "jdbc:mysql://localhost:3306/shop"
+
+// replicas are processes with one-letter names. The first one has registered the branches.
+type replicas struct {
+	*world
+	t        *testing.T
+	kind     protocol.BranchType
+	rollback bool
+	resource string
+	// failing answer that they have failed, and silent do not answer.
+	failing, silent string
+	asked           string
 }
 
-// A process is connected, and cannot reach its database. Another one of the application undoes its branches under AT; it is tried again
-// later. Under XA and TCC nobody else may be able to, and a database on localhost may be another one elsewhere.
-func TestWhoFailsToUndoIsPassedOver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const client, local = "app:10.0.0.1:1001", "jdbc:mysql://localhost:3306/shop"
-		w := newWorld()
-		p, q := w.rm(t, "app", "10.0.0.1:1001", "db,"+local), w.rm(t, "app", "10.0.0.2:1001", "db,"+local)
-		other := w.rm(t, "other", "10.0.0.1:1003", "db,"+local)
-		away := map[*Channel]bool{p: false, q: true, other: true}
-		require.Equal(t, []*Channel{p, p, q}, w.rollBack(t, protocol.TypeAT, "db", client, away))
-		require.Equal(t, []*Channel{q}, w.rollBack(t, protocol.TypeAT, "db", client, away))
-		require.Equal(t, []*Channel{p, p, p, p, p}, w.rollBack(t, protocol.TypeXA, "db", client, away))
-		require.Equal(t, []*Channel{p, p, p, p, p}, w.rollBack(t, protocol.TypeTCC, "db", client, away))
-		require.Equal(t, []*Channel{p, p, p, p, p}, w.rollBack(t, protocol.TypeAT, local, client, away))
-		time.Sleep(failsFor)
-		require.Equal(t, []*Channel{p, q}, w.rollBack(t, protocol.TypeAT, "db", client, away))
-		time.Sleep(failsFor)
-		back := map[*Channel]bool{p: true, q: false}
-		require.Equal(t, []*Channel{p}, w.rollBack(t, protocol.TypeAT, "db", client, back))
-		require.Equal(t, []*Channel{p}, w.rollBack(t, protocol.TypeAT, "db", client, back))
+func newReplicas(t *testing.T, kind protocol.BranchType, rollback bool) *replicas {
+	r := &replicas{world: newWorld(), t: t, kind: kind, rollback: rollback, resource: "db"}
+	r.add("p", "", "app", "10.0.0.1:1001")
+	return r
+}
 
-		none := map[*Channel]bool{p: false, q: false}
-		require.Equal(t, []*Channel{p, p, q, q, p}, w.rollBack(t, protocol.TypeAT, "db", client, none), "all fail: the one that knows the branch is asked")
+func (r *replicas) add(name, node, application, address string) *Channel {
+	conn := &fakeConn{answer: func(m protocol.Message) (protocol.Message, error) { return r.answer(name, m) }}
+	c := r.OpenRemote(node, conn, netip.MustParseAddrPort(address))
+	_, err := c.RegisterRM(&protocol.Identity{ApplicationID: application}, "db,"+localDatabase, true)
+	require.NoError(r.t, err)
+	return c
+}
+
+func (r *replicas) answer(name string, m protocol.Message) (protocol.Message, error) {
+	r.asked += name
+	if strings.Contains(r.silent, name) {
+		time.Sleep(15 * time.Second)
+		return nil, rpc.ErrTimeout
+	}
+	fails := strings.Contains(r.failing, name)
+	if o, ok := m.(*protocol.BranchRollback); ok {
+		status := map[bool]protocol.BranchStatus{false: protocol.BranchPhaseTwoRollbacked, true: protocol.BranchPhaseTwoRollbackFailedRetryable}[fails]
+		return &protocol.BranchRollbackResult{BranchOutcome: protocol.BranchOutcome{XID: o.XID, BranchID: o.BranchID, Status: status}}, nil
+	}
+	o := m.(*protocol.BranchCommit)
+	status := map[bool]protocol.BranchStatus{false: protocol.BranchPhaseTwoCommitted, true: protocol.BranchPhaseTwoCommitFailedRetryable}[fails]
+	return &protocol.BranchCommitResult{BranchOutcome: protocol.BranchOutcome{XID: o.XID, BranchID: o.BranchID, Status: status}}, nil
+}
+
+// finish sends a branch's request until it succeeds, at most so often, and returns who got it.
+func (r *replicas) finish(branch int64, attempts int) string {
+	o := protocol.BranchOrder{XID: "h:1:2", BranchID: branch, Type: r.kind, ResourceID: r.resource}
+	var order protocol.Message = &protocol.BranchCommit{BranchOrder: o}
+	if r.rollback {
+		order = &protocol.BranchRollback{BranchOrder: o}
+	}
+	r.asked = ""
+	for range attempts {
+		r.Send(r.resource, "app:10.0.0.1:1001", txn.SameApplication, order, time.Second, func(protocol.Message, error) {})
+		if !strings.Contains(r.failing+r.silent, r.asked[len(r.asked)-1:]) {
+			break
+		}
+	}
+	return r.asked
+}
+
+func TestPhaseTwoPrefersAReplicaThatSucceeds(t *testing.T) {
+	for _, kind := range []protocol.BranchType{protocol.TypeAT, protocol.TypeTCC, protocol.TypeSagaAnnotation, protocol.TypeSaga} {
+		for _, rollback := range []bool{false, true} {
+			for _, node := range []string{"", "another node"} {
+				synctest.Test(t, func(t *testing.T) {
+					r := newReplicas(t, kind, rollback)
+					r.add("q", node, "app", "10.0.0.2:1001")
+					r.add("x", "", "other", "10.0.0.1:1003")
+					r.failing = "p"
+					require.Equal(t, "pq", r.finish(1, 7), "%v, rollback %v, node %q", kind, rollback, node)
+					require.Equal(t, "pq", r.finish(2, 7))
+					require.Equal(t, "q", r.finish(3, 7), "it is passed over")
+					time.Sleep(30 * time.Second)
+					require.Equal(t, "pq", r.finish(4, 7), "it gets a trial")
+					require.Equal(t, "q", r.finish(5, 7))
+					r.failing = ""
+					time.Sleep(30 * time.Second)
+					require.Equal(t, "pp", r.finish(6, 7)+r.finish(7, 7), "it has recovered")
+				})
+			}
+		}
+	}
+}
+
+func TestEveryReplicaIsTriedInTurn(t *testing.T) {
+	r := newReplicas(t, protocol.TypeTCC, false)
+	r.add("q", "", "app", "10.0.0.1:1002")
+	r.add("r", "another node", "app", "10.0.0.3:1001")
+	r.add("s", "another node", "app", "10.0.0.1:1004") // perhaps p's connection to that node
+	r.failing = "pqrs"
+	require.Equal(t, "pqrspqrsp", r.finish(1, 9))
+	r.failing = ""
+	require.Equal(t, "p", r.finish(2, 9), "a branch that fails everywhere says nothing about a replica")
+}
+
+func TestAffinityIsKeptWhereItMatters(t *testing.T) {
+	xa, local := newReplicas(t, protocol.TypeXA, true), newReplicas(t, protocol.TypeAT, true)
+	local.resource = localDatabase
+	for _, r := range []*replicas{xa, local} {
+		r.add("q", "", "app", "10.0.0.2:1001")
+		r.failing = "p"
+		require.Equal(t, "pppppp", r.finish(1, 2)+r.finish(2, 2)+r.finish(3, 2))
+	}
+}
+
+// A confirm that is merely slow must not run in two processes at once. AT's undo record makes that safe.
+func TestAnUnansweredCallStaysWithItsReplicaForAMinute(t *testing.T) {
+	for kind, want := range map[protocol.BranchType]string{protocol.TypeTCC: "ppppq", protocol.TypeAT: "pq"} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newReplicas(t, kind, true)
+			r.add("q", "", "app", "10.0.0.2:1001")
+			r.silent = "p"
+			require.Equal(t, want, r.finish(1, 9))
+			require.Equal(t, want, r.finish(2, 9))
+		})
+	}
+}
+
+func TestAReplicaThatHangsGetsOneTrialAtATime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplicas(t, protocol.TypeTCC, false)
+		r.add("q", "", "app", "10.0.0.2:1001")
+		r.silent = "p"
+		require.Equal(t, "ppq", r.finish(1, 1)+r.finish(2, 1)+r.finish(3, 1))
+		time.Sleep(30 * time.Second)
+		trial := make(chan string)
+		go func() { trial <- r.finish(4, 1) }()
+		synctest.Wait()
+		require.Equal(t, "p", r.asked)
+		during := r.finish(5, 1)
+		<-trial
+		require.Equal(t, "q", during)
+	})
+}
+
+func TestFailedBranchesAreForgotten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newReplicas(t, protocol.TypeTCC, false)
+		r.failing = "p"
+		for branch := range int64(maxFailedBranches + 10) {
+			r.finish(branch, 1)
+		}
+		require.Len(t, r.failed.branches, maxFailedBranches)
+		r.failing = ""
+		r.finish(1, 1)
+		require.Len(t, r.failed.branches, maxFailedBranches-1)
+		time.Sleep(failedBranchExpiry) // the others were resolved by an operator, or by another node
+		r.finish(2, 1)
+		require.Empty(t, r.failed.branches)
 	})
 }

@@ -42,6 +42,7 @@ const MaxResources = 10_000
 // Registry holds the channels of one server. It is safe for concurrent use.
 type Registry struct {
 	logger *slog.Logger
+	failed failures
 
 	mu       sync.RWMutex
 	channels map[*Channel]struct{}
@@ -102,6 +103,7 @@ func (h *host) latest() iter.Seq[*Channel] {
 func New(logger *slog.Logger) *Registry {
 	return &Registry{
 		logger:    logger,
+		failed:    failures{branches: make(map[branchKey]*failedBranch)},
 		channels:  make(map[*Channel]struct{}),
 		hosts:     make(map[hostKey]*host),
 		clients:   make(map[string][]*Channel),
@@ -128,7 +130,8 @@ type Channel struct {
 	conn     Conn
 	remote   netip.AddrPort
 	identity atomic.Pointer[Identity]
-	// failing: there are failures.
+	// streaks are by resource, under registry.failed.mu. failing: there are some.
+	streaks map[string]streak
 	failing atomic.Bool
 	// capabilities is an ext.Capabilities.
 	capabilities atomic.Uint32
@@ -136,8 +139,7 @@ type Channel struct {
 	noInquiries atomic.Bool
 
 	// Under registry.mu.
-	failures  map[string]failures // by resource
-	host      *host               // nil while no resource manager
+	host      *host // nil while no resource manager
 	hostKey   hostKey
 	resources map[string]struct{}
 	// unnamed: it may serve others of its application, too; withdraws: its client has
@@ -182,6 +184,7 @@ func (r *Registry) open(node string, carrier Carrier, remote netip.AddrPort) *Ch
 		registry: r, node: node, number: r.numbered, since: time.Now(), carrier: carrier,
 		remote:    netip.AddrPortFrom(remote.Addr().Unmap(), remote.Port()),
 		resources: make(map[string]struct{}),
+		streaks:   make(map[string]streak),
 	}
 }
 
