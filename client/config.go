@@ -77,7 +77,8 @@ type Config struct {
 	// FloatNumbers gives confirms, cancels and compensations a float64 for every number in an any of their argument, as
 	// encoding/json does. By default an integer is an int64, so that ids beyond 2^53 keep their digits.
 	FloatNumbers bool
-	// OrderConcurrency is how many phase-two requests run at once for each resource. Default 16.
+	// OrderConcurrency is how many phase-two requests run at once for each resource. By default 16 do, not counting
+	// those that have run for 2 s, and 64 in all: so a few calls that hang do not hold up the others.
 	OrderConcurrency int
 	// OrderTimeout bounds one phase-two request: the resource's context ends then. The coordinator retries a request
 	// that failed. Default 60 s.
@@ -144,9 +145,6 @@ func (cfg Config) withDefaults() (Config, error) {
 	}
 	if cfg.OrderConcurrency < 0 {
 		return cfg, fmt.Errorf("OrderConcurrency is %d: must not be negative", cfg.OrderConcurrency)
-	}
-	if cfg.OrderConcurrency == 0 {
-		cfg.OrderConcurrency = 16
 	}
 	if cfg.TLS != nil && cfg.TLS.ClientSessionCache == nil {
 		cfg.TLS = cfg.TLS.Clone()

@@ -13,16 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// maxQueuedTasks is how many phase-two requests may wait for each resource. More are dropped: the coordinator retries
-// unanswered ones.
-const maxQueuedTasks = 4096
-
 // dispatcher runs phase-two requests, a few at a time for each resource, so that a slow resource delays no other, nor
 // the reader of a connection.
 type dispatcher struct {
 	resources *rm.Manager
 	log       *slog.Logger
-	workers   int
+	limits    limits
 	timeout   time.Duration
 	traces    *tracing.Branches
 	// withdraw tells the coordinator at the other end of a connection that a resource is not here any more.
@@ -30,39 +26,16 @@ type dispatcher struct {
 
 	mu      sync.Mutex
 	queues  map[string]*taskQueue
+	slow    slowBranches
 	closing bool
 	running sync.WaitGroup
-}
-
-// taskQueue holds the tasks of one resource.
-type taskQueue struct {
-	workers int
-	waiting []*task
-	// accepted has the queued and running tasks that concern a branch.
-	accepted map[taskKey]*task
-	// full: tasks have been dropped since half of the queue was last free.
-	full bool
-}
-
-// task is a phase-two request and the connection to respond on. The coordinator retries a slow request; the retry
-// replaces the original in its task, so that only one worker handles a branch.
-type task struct {
-	key     taskKey
-	conn    *rpc.Conn
-	request rpc.Request
-}
-
-type taskKey struct {
-	kind   protocol.TypeCode
-	xid    string
-	branch int64
 }
 
 func newDispatcher(resources *rm.Manager, traces *tracing.Branches, cfg Config) *dispatcher {
 	return &dispatcher{
 		resources: resources, log: cfg.Logger,
-		workers: cfg.OrderConcurrency, timeout: cfg.OrderTimeout,
-		queues: make(map[string]*taskQueue), traces: traces,
+		limits: limitsOf(cfg.OrderConcurrency), timeout: cfg.OrderTimeout,
+		queues: make(map[string]*taskQueue), slow: make(slowBranches), traces: traces,
 	}
 }
 
@@ -84,7 +57,7 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 	}
 	l := d.queues[resource]
 	if l == nil {
-		l = &taskQueue{accepted: make(map[taskKey]*task)}
+		l = &taskQueue{resource: resource, limits: d.limits, accepted: make(map[taskKey]*task)}
 	}
 	if earlier := l.accepted[key]; earlier != nil {
 		earlier.conn, earlier.request = conn, r
@@ -95,23 +68,13 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		return
 	}
 	d.queues[resource] = l
-	o := &task{key, conn, r}
-	switch {
-	case l.workers < d.workers:
-		l.workers++
-		d.running.Go(func() { d.work(ctx, resource, l, o) })
-	case len(l.waiting) < maxQueuedTasks:
-		l.waiting = append(l.waiting, o)
-	default:
+	if !l.add(&task{ctx: ctx, key: key, conn: conn, request: r, slowRetry: d.slow[key]}) {
 		if !l.full {
 			d.log.Warn("too many phase-two orders for a resource; some are dropped and will be repeated", "resource", protocol.HideCredentials(resource))
 		}
 		l.full = true
-		return
 	}
-	if key != (taskKey{}) {
-		l.accepted[key] = o
-	}
+	d.schedule(l)
 }
 
 // hasTask reports whether a request that the inquiry is about is queued or running. The caller holds mu.
@@ -167,45 +130,44 @@ func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 	return o, false
 }
 
-// work runs a task, then those that are queued.
-func (d *dispatcher) work(ctx context.Context, resource string, l *taskQueue, o *task) {
-	for ok := true; ok; o, ok = d.next(resource, l) {
-		d.run(ctx, l, o)
+// schedule starts the tasks that may run, and drops a queue that is idle. The caller holds mu.
+func (d *dispatcher) schedule(l *taskQueue) {
+	for o := l.start(); o != nil; o = l.start() {
+		if o.conn.Err() != nil {
+			// The coordinator sends it again, unless an operator has stopped the retries and does the work by hand.
+			l.finish(o)
+			continue
+		}
+		message := o.request.Message
+		d.running.Go(func() { d.run(l, o, message) })
+	}
+	if l.idle() {
+		delete(d.queues, l.resource)
 	}
 }
 
-// next dequeues a task, or retires the worker.
-func (d *dispatcher) next(resource string, l *taskQueue) (*task, bool) {
+// makeRoom lets another task start beside one that has become slow.
+func (d *dispatcher) makeRoom(l *taskQueue, o *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for len(l.waiting) > 0 {
-		o := l.waiting[0]
-		l.waiting = l.waiting[1:]
-		l.full = l.full && len(l.waiting) > maxQueuedTasks/2
-		if o.conn.Err() == nil {
-			return o, true
-		}
-		// The coordinator sends it again, unless an operator has stopped the retries and does the work by hand.
-		delete(l.accepted, o.key)
+	if o.prompt { // else it has just ended
+		l.demote(o)
+		d.schedule(l)
 	}
-	l.workers--
-	if l.workers == 0 {
-		delete(d.queues, resource)
-	}
-	return nil, false
 }
 
 // run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
 // over another.
-func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task) {
-	ctx, cancel := context.WithTimeout(ctx, d.timeout)
+func (d *dispatcher) run(l *taskQueue, o *task, message protocol.Message) {
+	ctx, cancel := context.WithTimeout(o.ctx, d.timeout)
 	defer cancel()
-	d.mu.Lock()
-	message := o.request.Message
-	d.mu.Unlock()
+	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(l, o) })
 	answer := d.execute(ctx, message, o.key)
+	slow := !timer.Stop()
 	d.mu.Lock()
-	delete(l.accepted, o.key)
+	d.slow.set(o.key, slow && o.key != (taskKey{}) && refusalIn(rpc.Response{Message: answer}) != nil)
+	l.finish(o)
+	d.schedule(l)
 	conn, request := o.conn, o.request
 	d.mu.Unlock()
 	if answer == nil || request.OneWay {
