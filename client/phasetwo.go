@@ -39,7 +39,7 @@ func newDispatcher(resources *rm.Manager, traces *tracing.Branches, cfg Config) 
 	}
 }
 
-// submit queues a request, to run until ctx ends. It never blocks.
+// submit queues a request, to run until ctx ends, which is the same for all requests. It never blocks.
 func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) {
 	resource, key, ok := subjectOf(r.Message)
 	if !ok {
@@ -68,13 +68,13 @@ func (d *dispatcher) submit(ctx context.Context, conn *rpc.Conn, r rpc.Request) 
 		return
 	}
 	d.queues[resource] = l
-	if !l.add(&task{ctx: ctx, key: key, conn: conn, request: r, slowRetry: d.slow[key]}) {
+	if !l.add(&task{key: key, conn: conn, request: r, slowRetry: d.slow[key]}) {
 		if !l.full {
 			d.log.Warn("too many phase-two orders for a resource; some are dropped and will be repeated", "resource", protocol.HideCredentials(resource))
 		}
 		l.full = true
 	}
-	d.schedule(l)
+	d.schedule(ctx, l)
 }
 
 // hasTask reports whether a request that the inquiry is about is queued or running. The caller holds mu.
@@ -131,7 +131,7 @@ func branchOf(m protocol.Message) (o protocol.BranchOrder, ok bool) {
 }
 
 // schedule starts the tasks that may run, and drops a queue that is idle. The caller holds mu.
-func (d *dispatcher) schedule(l *taskQueue) {
+func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
 	for o := l.start(); o != nil; o = l.start() {
 		if o.conn.Err() != nil {
 			// The coordinator sends it again, unless an operator has stopped the retries and does the work by hand.
@@ -139,7 +139,7 @@ func (d *dispatcher) schedule(l *taskQueue) {
 			continue
 		}
 		message := o.request.Message
-		d.running.Go(func() { d.run(l, o, message) })
+		d.running.Go(func() { d.run(ctx, l, o, message) })
 	}
 	if l.idle() {
 		delete(d.queues, l.resource)
@@ -147,27 +147,27 @@ func (d *dispatcher) schedule(l *taskQueue) {
 }
 
 // makeRoom lets another task start beside one that has become slow.
-func (d *dispatcher) makeRoom(l *taskQueue, o *task) {
+func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if o.prompt { // else it has just ended
 		l.demote(o)
-		d.schedule(l)
+		d.schedule(ctx, l)
 	}
 }
 
 // run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
 // over another.
-func (d *dispatcher) run(l *taskQueue, o *task, message protocol.Message) {
-	ctx, cancel := context.WithTimeout(o.ctx, d.timeout)
+func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message protocol.Message) {
+	call, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(l, o) })
-	answer := d.execute(ctx, message, o.key)
+	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(ctx, l, o) })
+	answer := d.execute(call, message, o.key)
 	slow := !timer.Stop()
 	d.mu.Lock()
 	d.slow.set(o.key, slow && o.key != (taskKey{}) && refusalIn(rpc.Response{Message: answer}) != nil)
 	l.finish(o)
-	d.schedule(l)
+	d.schedule(ctx, l)
 	conn, request := o.conn, o.request
 	d.mu.Unlock()
 	if answer == nil || request.OneWay {

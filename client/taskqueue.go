@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -39,7 +38,6 @@ func limitsOf(concurrency int) limits {
 // task is a phase-two request and the connection to respond on. The coordinator retries a slow request; the retry
 // replaces the original in its task, so that a branch has only one call at a time.
 type task struct {
-	ctx     context.Context
 	key     taskKey
 	conn    *rpc.Conn
 	request rpc.Request
