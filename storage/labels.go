@@ -2,10 +2,11 @@ package storage
 
 import (
 	"net/url"
+	"slices"
 	"strings"
 )
 
-// Labels are short named texts that are stored with a transaction. Each is set once.
+// Labels are short named texts that are stored with a transaction. All but LabelFailing are set once.
 //
 // They are encoded as a URL query behind a prefix, "qiao:key=order-4711&cause=sold+out". That is ASCII, which every
 // database accepts, and a node passes on labels that it does not know.
@@ -25,6 +26,8 @@ const (
 	LabelRestored = "restored"
 	// LabelTimeout is a time-out in milliseconds that is too long for Global.TimeoutMillis.
 	LabelTimeout = "timeout"
+	// LabelFailing is when phase two began to fail, in milliseconds since the Unix epoch.
+	LabelFailing = "failing"
 )
 
 const (
@@ -66,6 +69,26 @@ func (l Labels) With(name, value string) Labels {
 		return (labelsPrefix + pair).Truncate(maxLabels)
 	}
 	return (l + "&" + pair).Truncate(maxLabels)
+}
+
+// Replace sets a label, whether or not it is set. It comes first, so it stays whole.
+func (l Labels) Replace(name, value string) Labels {
+	first := Labels("").With(name, value)
+	rest := l.Without(name)
+	if first == "" || rest == "" {
+		return first + rest
+	}
+	return (first + "&" + rest[len(labelsPrefix):]).Truncate(maxLabels)
+}
+
+// Without removes a label.
+func (l Labels) Without(name string) Labels {
+	pairs := strings.Split(strings.TrimPrefix(string(l), labelsPrefix), "&")
+	pairs = slices.DeleteFunc(pairs, func(pair string) bool { return pair == "" || strings.HasPrefix(pair, name+"=") })
+	if len(pairs) == 0 {
+		return ""
+	}
+	return Labels(labelsPrefix + strings.Join(pairs, "&"))
 }
 
 // Truncate shortens the encoding to at most limit bytes, at the expense of the labels that were added last.

@@ -52,3 +52,13 @@ func TestStoredLabels(t *testing.T) {
 	require.Equal(t, "47 11", s.Global.BusinessKey())
 	require.Equal(t, stored, string(AppendState(nil, s)))
 }
+
+func TestReplacedLabelStaysWhole(t *testing.T) {
+	full := Labels("").With(LabelKey, "order-4711").With(LabelCause, strings.Repeat("桥", 300))
+	l := full.Replace(LabelFailing, "1").Replace(LabelFailing, "1700000000000")
+	require.LessOrEqual(t, len(l), maxLabels)
+	require.Equal(t, "1700000000000", l.Get(LabelFailing))
+	require.Equal(t, "order-4711", l.Get(LabelKey))
+	require.True(t, strings.HasPrefix(string(full), string(l.Without(LabelFailing))))
+	require.Empty(t, Labels("").Replace(LabelFailing, "1").Without(LabelFailing))
+}

@@ -30,6 +30,8 @@ type Report struct {
 	Busy bool `json:"busy,omitempty"`
 	// Why the process cannot tell.
 	Error string `json:"error,omitempty"`
+	// Failed is set by the coordinator: every process that it asked knows inquiries, and gave an error or no answer.
+	Failed bool `json:"-"`
 	// A description of the signals and timers for which a saga with no call in flight waits.
 	Awaits string `json:"awaits,omitempty"`
 	// The engine would refuse to continue the saga.

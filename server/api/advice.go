@@ -24,6 +24,9 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 	connected := func(b *storage.Branch) bool { return s.connected(state, b) }
 	a := advice.Advise(state, time.Now().UnixMilli(), connected, report)
 	d.Actions, d.Advice, d.InFlight, d.Awaits = a.Actions, a.Note, a.InFlight, report.Awaits
+	if report.Failed {
+		d.InquiryError = report.Error
+	}
 	if d.Awaits != "" && len(d.Sagas) > 0 {
 		markPassed(d.Sagas[len(d.Sagas)-1].States)
 	}

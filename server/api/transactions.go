@@ -246,7 +246,7 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 		XID: state.XID, Status: txn.Status(state).String(), Phase: phaseOf(state), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Began: moment(g.BeganAt), Deadline: moment(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
 		Reason: redact(reasonOf(state), state), Branches: len(state.Branches),
-		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state),
+		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: moment(txn.FailingSince(state)),
 	}
 	if txn.InPhaseTwo(g.Status) && g.DueAt > 0 {
 		due := moment(g.DueAt)

@@ -145,6 +145,9 @@ type Coordinator struct {
 	stats  counters
 
 	initiators initiators
+	failing    failingTransactions
+	// inquiries has an element for each round's inquiry that is under way.
+	inquiries chan struct{}
 
 	// near: the store is read without waiting.
 	near bool
@@ -193,6 +196,8 @@ func New(ctx context.Context, cfg Config) (*Coordinator, error) {
 	c.waits.resources = make(map[string]*wait)
 	c.locks.init(c)
 	c.parked.xids = make(map[string]parkedTransaction)
+	c.failing.xids = make(map[string]failingTransaction)
+	c.inquiries = make(chan struct{}, maxInquiries)
 	return c, nil
 }
 

@@ -145,6 +145,7 @@ func (c *Coordinator) Poll(ctx context.Context) error {
 	c.locks.expire(now + c.cfg.PollEvery.Milliseconds()/2) // half of them a little early, not all late
 	c.rollBackAbandoned()
 	c.logConditions()
+	c.failing.sweep(now)
 	d := &c.due
 	if now < d.looked.Load()-setBackMillis {
 		if err := c.Resume(ctx); err != nil {

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -54,6 +55,32 @@ func (c *Coordinator) inquire(s *storage.State, b *storage.Branch) ext.Report {
 	}
 	resource, client, _ := txn.Receiver(s, b)
 	return clients.Inquire(ext.Inquiry{XID: s.XID, Resource: resource, Type: b.Type}, client)
+}
+
+// mayBeWaitingSaga reports whether the answer to a commit could be that of a saga that has been continued and now waits,
+// perhaps for months. The protocol has no status for that: an engine answers late, or as it does after a failure.
+func mayBeWaitingSaga(o *txn.Order, s protocol.BranchStatus) bool {
+	return o.Type == protocol.TypeSaga && o.BranchID == protocol.WholeSaga &&
+		(s == protocol.BranchUnknown || s == protocol.BranchPhaseTwoCommitFailedRetryable)
+}
+
+const (
+	// maxInquiries caps the rounds' inquiries under way, because each reads a saga's log in every process.
+	maxInquiries = 8
+	// inquiryQueueTime is how long a round waits for its turn to inquire. Then it counts as failed.
+	inquiryQueueTime = 5 * time.Second
+)
+
+// checkWaiting asks a saga's application whether the saga only waits, and adds that to its answer.
+func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer) txn.Answer {
+	select {
+	case c.inquiries <- struct{}{}:
+		a.SagaWaits = clients.Inquire(ext.Inquiry{XID: o.XID, Resource: o.ResourceID, Type: o.Type}, o.ClientID).Awaits != ""
+		<-c.inquiries
+	case <-time.After(inquiryQueueTime):
+	case <-c.closing:
+	}
+	return a
 }
 
 // countRound counts the rounds of a transaction whose answers have not reached its lane.

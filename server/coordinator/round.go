@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"fmt"
 	"sync"
 
@@ -39,13 +40,23 @@ func (c *Coordinator) dispatch(x, key string, s txn.Send) txn.Event {
 
 // end takes what came back for a phase-two request.
 func (r *round) end(o *txn.Order, m protocol.Message, err error) {
-	a, c := classifyResponse(o, r.answers.Rollback, m, err), r.c
-	if isDone(a.Status) {
+	a := classifyResponse(o, r.answers.Rollback, m, err)
+	clients, canAsk := r.c.cfg.Dispatcher.(Inquirer)
+	if !canAsk || r.answers.Rollback || !mayBeWaitingSaga(o, a.Status) {
+		r.record(o, a)
+		return
+	}
+	r.c.runAsync(func(context.Context) { r.record(o, r.c.checkWaiting(clients, o, a)) })
+}
+
+func (r *round) record(o *txn.Order, a txn.Answer) {
+	c := r.c
+	if isDone(a.Status) || a.SagaWaits {
 		c.waits.remove(o.ResourceID, r.xid)
 	} else {
 		c.waits.add(c.cfg.Clock(), o.ResourceID, r.xid, r.key, o.ClientID, txn.Problem{Status: a.Status, Text: a.Reason}.Why())
 	}
-	if a.Status == protocol.BranchUnknown {
+	if a.Status == protocol.BranchUnknown && !a.SagaWaits {
 		c.stats.unanswered.Add(1)
 	}
 	r.answered(a)

@@ -305,6 +305,9 @@ func (f *folded) withdraw(status protocol.GlobalStatus) {
 func (l *lane) release() {
 	f := &l.run.folded
 	moved := frees(f.batch)
+	if f.batch != nil || f.next.Finished() {
+		l.c.trackFailure(l.xid, f.next)
+	}
 	if status := f.next.Global.Status; f.next.Finished() || status != protocol.StatusBegin && !txn.InPhaseTwo(status) {
 		l.c.waits.forget(l.xid) // after the end, too: a late answer may have noted it once more
 	}

@@ -29,11 +29,17 @@ type Stats struct {
 	// Ticking and OrdersWaiting are how much is under way now, ForOperator the transactions
 	// that wait for an operator now.
 	Ticking, OrdersWaiting, ForOperator int
+	// Failing counts the transactions whose phase two fails and that this node has tried last. FailingFor is the age of
+	// the oldest such failure.
+	Failing    int
+	FailingFor time.Duration
 }
 
 // Over is the Stats of a Coordinator that has ended: nothing is under way.
 func (n Stats) Over() Stats {
 	n.Ticking, n.OrdersWaiting, n.ForOperator = 0, 0, 0
+	n.Failing = 0
+	n.FailingFor = 0
 	return n
 }
 
@@ -93,6 +99,7 @@ func (c *Coordinator) Stats() Stats {
 	c.due.mu.Lock()
 	ticking := len(c.due.ticking)
 	c.due.mu.Unlock()
+	failing, failingFor := c.failing.summary(c.nowMillis())
 	times, time := n.begins.now()
 	return Stats{
 		BeginTimes: times, BeginTime: time,
@@ -102,5 +109,6 @@ func (c *Coordinator) Stats() Stats {
 		Batches: n.batches.Load(), Moved: n.moved.Load(),
 		Orders: n.orders.Load(), Unanswered: n.unanswered.Load(), Withheld: n.withheld.Load(),
 		Ticking: ticking, OrdersWaiting: c.queues.waiting(), ForOperator: c.parked.count(),
+		Failing: failing, FailingFor: failingFor,
 	}
 }

@@ -80,7 +80,7 @@ func counter(name, help string, value func(*snapshot) uint64) metric {
 	}
 }
 
-func gauge[N int | int64](name, help string, value func(*snapshot) N) metric {
+func gauge[N int | int64 | float64](name, help string, value func(*snapshot) N) metric {
 	return metric{
 		prometheus.NewDesc("qiao_"+name, help, nil, nil), prometheus.GaugeValue,
 		func(s *snapshot) float64 { return float64(value(s)) },
@@ -100,6 +100,10 @@ func metrics() []metric {
 		counter("transactions_newly_parked", "Global transactions that failed on this server and began to wait for an operator.",
 			func(s *snapshot) uint64 { return s.coordinator.NewlyParked }),
 		gauge("transactions_for_operator", "Global transactions that wait for an operator.", func(s *snapshot) int { return s.coordinator.ForOperator }),
+		gauge("transactions_failing", "Decided global transactions whose phase two fails and is retried. Each counts on the node that tried it last. Sagas that only wait do not count.",
+			func(s *snapshot) int { return s.coordinator.Failing }),
+		gauge("transactions_failing_age_seconds", "Time since the first failure of the oldest transaction whose phase two fails. It survives restarts and changes of leader.",
+			func(s *snapshot) float64 { return s.coordinator.FailingFor.Seconds() }),
 		counter("branches_registered", "Branches registered.", func(s *snapshot) uint64 { return s.coordinator.Branches }),
 		counter("lock_conflicts", "Registrations that met another transaction's row lock.", func(s *snapshot) uint64 { return s.coordinator.LockConflicts }),
 		counter("requests_refused", "Requests answered with a failure.", func(s *snapshot) uint64 { return s.coordinator.Refused }),

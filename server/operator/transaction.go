@@ -39,6 +39,8 @@ type Transaction struct {
 	Next *time.Time `json:"next,omitempty"`
 	// Attempts counts the rounds of phase two that did not finish the transaction.
 	Attempts int `json:"attempts"`
+	// FailingSince is when its phase two began to fail; absent unless that fails and is retried.
+	FailingSince time.Time `json:"failingSince,omitzero"`
 	// Reason says why the transaction has not ended, if that is known.
 	Reason string `json:"reason,omitempty"`
 	// Problem classifies the reason. Only the list of those that are stuck has it.
@@ -76,6 +78,9 @@ type Details struct {
 	InFlight bool `json:"inFlight,omitempty"`
 	// Awaits names the signals and timers that a saga waits for.
 	Awaits string `json:"awaits,omitempty"`
+	// InquiryError is why no connected process of a service could say what it does for the transaction, as when
+	// a saga's log is down.
+	InquiryError string `json:"inquiryError,omitempty"`
 	// InputsHidden: arguments and inputs are left out, as they need the role operate.
 	InputsHidden bool `json:"inputsHidden,omitempty"`
 	// Audit is what operators did to the transaction, the latest first.

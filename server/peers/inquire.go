@@ -36,6 +36,7 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 		// They read one log, so a difference means that the saga has moved in between.
 		all.Busy = all.Busy || one.Busy || one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
 		all.Error, all.Awaits = cmp.Or(all.Error, one.Error), cmp.Or(all.Awaits, one.Awaits)
+		all.Failed = all.Failed && one.Failed
 		all.NoForward, all.NoUndo = all.NoForward && one.NoForward, all.NoUndo && one.NoUndo
 	}
 	return all
@@ -68,8 +69,9 @@ func (c *Channel) inquire(q ext.Inquiry, reports chan<- ext.Report) {
 	}
 	c.carrier.Go(q.Message(1+rand.Int64N(math.MaxInt64)), inquiryTimeout, func(answer protocol.Message, err error) {
 		report, ok := ext.ParseReport(answer)
+		report.Failed = report.Error != ""
 		if err != nil {
-			report = ext.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err)}
+			report = ext.Report{Error: fmt.Sprintf("%s: %v", who.ClientID, err), Failed: true}
 		} else if !ok {
 			c.noInquiries.Store(true)
 			report = unable

@@ -43,3 +43,26 @@ func TestEveryProcessHasToAnswerAnInquiry(t *testing.T) {
 	}
 	require.Equal(t, 1, asked)
 }
+
+// Only processes that could have answered, and all of them, make an inquiry a failure.
+func TestFailedInquiry(t *testing.T) {
+	for name, c := range map[string]struct {
+		reports []*ext.Report // nil: a client of Seata
+		want    bool
+	}{
+		"nobody":        {nil, false},
+		"all fail":      {[]*ext.Report{{Error: "log down"}, {Error: "log down"}}, true},
+		"one answers":   {[]*ext.Report{{Error: "log down"}, {Busy: true}}, false},
+		"one is Java's": {[]*ext.Report{nil}, false},
+	} {
+		w := newWorld()
+		for i, report := range c.reports {
+			conn := &fakeConn{answer: func(m protocol.Message) (protocol.Message, error) { return report.Answer(m), nil }}
+			channel := w.Open(conn, netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), uint16(1+i)))
+			channel.SetCapabilities(ext.Client.If(report != nil))
+			_, err := channel.RegisterRM(&protocol.Identity{Version: "2.5.0", ApplicationID: "shop"}, "pay", report != nil)
+			require.NoError(t, err)
+		}
+		require.Equal(t, c.want, w.Inquire(ext.Inquiry{Resource: "pay"}, "shop:10.0.0.1:1").Failed, name)
+	}
+}

@@ -86,7 +86,7 @@ var (
 	becomeRetrying = action{name: "become …Retrying (AsyncCommitting stays as it is)", to: retrying, run: func(st *step) {
 		g := st.global()
 		g.Status = retrying(g.Status)
-		g.Evidence = st.digest.evidence
+		st.storeFailure()
 	}}
 	later = action{name: "schedule the next attempt after a growing wait", run: func(st *step) {
 		g := st.global()

@@ -57,7 +57,8 @@ func digestAnswers(st *step, e *Answers) digest {
 		problems = append(problems, st.problemOf(a, verdict))
 	}
 	d.count(st)
-	if d.failed || d.hopeless {
+	waits := slices.ContainsFunc(answers, func(a Answer) bool { return a.SagaWaits })
+	if d.failed && !waits || d.hopeless {
 		d.evidence = st.evidence(problems, answers)
 	}
 	return d

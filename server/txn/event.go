@@ -91,6 +91,9 @@ type Answer struct {
 	BranchID int64
 	Status   protocol.BranchStatus
 	Reason   string
+	// SagaWaits: the saga has been continued, and waits for a signal or a timer. The request has to be sent again, but
+	// nothing has failed.
+	SagaWaits bool
 }
 
 // Tick says that time has passed. Forced asks for phase two to be tried again

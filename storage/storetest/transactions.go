@@ -89,6 +89,12 @@ func testWholeState(w *world) {
 		Unlock: []int64{two.ID},
 	})
 	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	for _, since := range []string{"1700000000000", "1700000099999", ""} {
+		failing := s.Global
+		failing.Labels = failing.Labels.Replace(storage.LabelFailing, since)
+		s = w.apply(s, &storage.Batch{Global: &failing})
+		w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
+	}
 	s = w.apply(s, &storage.Batch{Remove: []int64{one.ID, two.ID}, Add: []storage.Branch{w.branch("v:1")}, UnlockAll: true})
 	w.twice(func() { require.Equal(w, s, w.load(s.XID)) })
 }

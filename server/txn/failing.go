@@ -1,0 +1,36 @@
+package txn
+
+import (
+	"strconv"
+
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// FailingSince returns when a transaction's phase two began to fail, in milliseconds since the Unix epoch. It returns 0
+// for one that has not failed, has ended, waits for an operator, or is a saga that only waits.
+func FailingSince(s *storage.State) int64 {
+	g := &s.Global
+	if g.Evidence == "" || s.Finished() || !InPhaseTwo(g.Status) {
+		return 0
+	}
+	if since, err := strconv.ParseInt(g.Labels.Get(storage.LabelFailing), 10, 64); err == nil {
+		return since
+	}
+	if g.Attempts > 0 { // an earlier release has recorded the failures, without the time of the first
+		return g.BeganAt
+	}
+	return 0
+}
+
+// storeFailure stores why a round has not finished the transaction. The time of the first failure is stored too, so
+// that its age survives a restart and is the same on every node.
+func (st *step) storeFailure() {
+	g := st.global()
+	switch {
+	case st.digest.evidence == "":
+		g.Labels = g.Labels.Without(storage.LabelFailing)
+	case FailingSince(st.s) == 0:
+		g.Labels = g.Labels.Replace(storage.LabelFailing, strconv.FormatInt(st.now, 10))
+	}
+	g.Evidence = st.digest.evidence
+}
