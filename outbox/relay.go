@@ -111,7 +111,7 @@ func newRelay(o *Outbox, cfg RelayConfig, now func() time.Time) (*Relay, error) 
 		return nil, err
 	}
 	r := &Relay{out: o, cfg: cfg, now: now, lease: lease{me: rand.Text(), duration: cfg.Lease},
-		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*failure{}},
+		failed:    failures{messages: map[int64]*failure{}, topics: map[string]*topicFailures{}},
 		batchSize: min(firstBatchSize, cfg.Batch), page: 10 * cfg.Batch, sending: make(chan struct{}, 1), stopped: make(chan struct{})}
 	r.log = backlog.NewFailureLog(backlog.Outbox, cfg.Logger)
 	r.closing, r.canceling = newEvent(), newEvent()

@@ -33,17 +33,14 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	}
 	r.queueDue(reading)
 	chosen, wait, err := r.choose(reading)
-	if err != nil || len(chosen) == 0 {
+	if err != nil || len(chosen.batch) == 0 {
 		return wait, err
 	}
-	if r.failed.suspects(chosen[0]) {
-		defer r.queue.rewind()
-	}
-	messages, batch, err := r.out.read(reading, chosen)
+	messages, batch, err := r.out.read(reading, chosen.batch)
 	if errors.Is(err, errUnreadable) {
 		return 0, r.blame(ctx, messages[0], batch, err)
 	}
-	if len(batch) < len(chosen) { // the snapshot is out of date
+	if len(batch) < len(chosen.batch) { // the snapshot is out of date
 		defer func() { r.queue = queue{} }()
 	}
 	if err != nil || len(batch) == 0 {
@@ -54,30 +51,35 @@ func (r *Relay) round(ctx context.Context) (wait time.Duration, err error) {
 	for i, e := range batch {
 		rows[i] = rowID{e.id, messages[i].ID}
 	}
+	made := attempt{batch, chosen.source}
 	began := r.now()
 	err = r.send(leased, messages, stopRenewing)
 	took := max(r.now().Sub(began), 1)
 	if err != nil {
-		return r.sendFailed(ctx, first, batch, took, err)
+		return r.sendFailed(ctx, first, made, took, err)
 	}
 	// A batch should end well within its time limit, and before Close would cancel it.
 	fitting := float64(len(batch)) * 0.75 * float64(r.sendWait()) / float64(took)
 	r.batchSize = int(min(fitting+1, float64(min(2*r.batchSize, r.cfg.Batch))))
-	r.failed.accepted(batch)
+	r.failed.accepted(made)
 	r.forgetFailure(ctx, batch[0].id)
-	r.queue.remove(batch)
+	r.queue.remove(batch, &r.failed)
+	if p := r.queue.passed[batch[0].topic]; p != nil && !r.failed.topicIsSuspect(batch[0].topic) && p.hasUntried(&r.failed) {
+		r.queue.restoreOrder()
+	}
 	r.sent = rows
 	return 0, r.deleteSent(ctx)
 }
 
 // choose returns the messages for one call of Send, or else how long to wait.
-func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration, err error) {
+func (r *Relay) choose(ctx context.Context) (next attempt, wait time.Duration, err error) {
 	q := &r.queue
-	if batch = q.batch(r.batchSize, &r.failed); len(batch) == 0 {
+	batch := q.batch(r.batchSize, &r.failed)
+	if len(batch) == 0 {
 		refreshed, err := q.refresh(ctx, r.out, r.page, r.now)
 		if err != nil {
 			*q = queue{} // a smaller snapshot may succeed
-			return nil, 0, err
+			return attempt{}, 0, err
 		}
 		if refreshed && !q.partial {
 			for _, id := range r.failed.retain(q.entries) {
@@ -86,16 +88,14 @@ func (r *Relay) choose(ctx context.Context) (batch []*entry, wait time.Duration,
 		}
 		batch = q.batch(r.batchSize, &r.failed)
 	}
-	suspect, wait := r.failed.due(q.suspects, r.now())
+	next, wait = r.failed.schedule(q, batch, r.batchSize, r.now())
 	switch {
-	case suspect != nil && (len(batch) == 0 || r.failed.broker.times == 0): // after a failure others go first
-		return []*entry{suspect}, 0, nil
-	case len(batch) > 0 || q.hasMore():
-		return batch, 0, nil
-	case len(q.suspects) > 0:
-		return nil, min(wait, r.cfg.Poll), nil
+	case len(next.batch) > 0 || q.hasMore():
+		return next, 0, nil
+	case len(q.passed) > 0:
+		return next, min(wait, r.cfg.Poll), nil
 	}
-	return nil, r.cfg.Poll, nil
+	return next, r.cfg.Poll, nil
 }
 
 // sendWait is how long Send may take for one message.
@@ -125,14 +125,18 @@ func (r *Relay) send(ctx context.Context, messages []Message, overdue func()) (e
 }
 
 // sendFailed handles an error of Send for a batch that begins with m. Its results are those of round.
-func (r *Relay) sendFailed(ctx context.Context, m Message, batch []*entry, took time.Duration, cause error) (wait time.Duration, err error) {
+func (r *Relay) sendFailed(ctx context.Context, m Message, a attempt, took time.Duration, cause error) (wait time.Duration, err error) {
 	if errors.Is(cause, errNotSent) || r.canceling.fired() {
 		return 0, nil
 	}
+	batch := a.batch
 	if !errors.Is(cause, ErrRefused) {
-		r.failed.add(batch, r.now(), took)
-		if r.failed.broker.times > 1 { // the broker may be down, and there may be many topics to try
+		onCredit := r.failed.add(a, r.now(), took)
+		if r.failed.broker.times > 1 && !onCredit { // the broker may be down, and there may be many topics to try
 			wait = firstPause / 2
+		}
+		if len(batch) == 1 {
+			r.queue.pass(batch[0], &r.failed)
 		}
 	}
 	if len(batch) == 1 {
@@ -164,8 +168,8 @@ func (r *Relay) blame(ctx context.Context, m Message, batch []*entry, cause erro
 		return nil
 	}
 	r.cfg.Logger.ErrorContext(ctx, "a message of the outbox is set aside: somebody has to look at it", details...)
-	r.queue.remove(batch)
-	delete(r.failed.messages, id)
+	r.failed.forget(batch[0])
+	r.queue.remove(batch, &r.failed)
 	r.forgetFailure(ctx, id)
 	return nil
 }
