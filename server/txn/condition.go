@@ -2,6 +2,7 @@ package txn
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
@@ -124,12 +125,22 @@ var (
 	// A step that was under way when somebody had the saga rolled back ends like this. An engine undoes the saga when
 	// the phase-two request arrives.
 	reportsTooLate = &condition{"the saga is being undone, and the reported status is Committed or CommitRetrying", func(st *step) bool {
-		s := st.s.Global.Status
-		undone := s == protocol.StatusRollbacking || s == protocol.StatusRollbackRetrying || s == protocol.StatusRollbackFailed && IsStopped(st.s)
-		return undone && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
+		return rollsBackOnRequest(st.s) && (reportsCommitted.holds(st) || reportsCommitRetry.holds(st))
+	}}
+	// The engine may not have got the phase-two request yet. After a failed compensation it has, and a further step is
+	// one that the application has asked for.
+	stepTooLate = &condition{"the saga is being undone, and no compensation has failed", func(st *step) bool {
+		failed := func(b storage.Branch) bool { return b.Status == protocol.BranchPhaseTwoRollbackFailedRetryable }
+		return st.event.(*Register).Type == protocol.TypeSaga && rollsBackOnRequest(st.s) && !slices.ContainsFunc(st.s.Branches, failed)
 	}}
 	reportsFailure = reported("CommitFailed, RollbackFailed or TimeoutRollbackFailed", phases[parked]...)
 )
+
+// rollsBackOnRequest reports whether a transaction rolls back for another reason than its time-out.
+func rollsBackOnRequest(s *storage.State) bool {
+	status := s.Global.Status
+	return status == protocol.StatusRollbacking || status == protocol.StatusRollbackRetrying || status == protocol.StatusRollbackFailed && IsStopped(s)
+}
 
 func reported(name string, statuses ...protocol.GlobalStatus) *condition {
 	return &condition{"the reported status is " + name, func(st *step) bool {

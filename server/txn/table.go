@@ -68,6 +68,7 @@ var table = [...][]transition{
 	rollingBack: concat([]transition{
 		{on: onBegin, do: []action{refuseDuplicate}},
 		{on: onRegister, when: noStep, do: []action{refuseDecided}},
+		{on: onRegister, when: stepTooLate, do: []action{refuseDecided}},
 		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesLate, do: []action{refuseShared}},
@@ -85,6 +86,7 @@ var table = [...][]transition{
 	parked: concat(whileStopped, []transition{
 		{on: onBegin, do: []action{refuseDuplicate}},
 		{on: onRegister, when: noStep, do: []action{reportLateWrite, refuseDecided}},
+		{on: onRegister, when: stepTooLate, do: []action{refuseDecided}},
 		{on: onCommit, do: []action{recallMismatch, reply}},
 		{on: onRollback, do: []action{reply}},
 		{on: onReport, when: sharesAfterRollback, do: []action{refuseShared}},
