@@ -37,6 +37,11 @@ func Denied(err error) bool {
 	return class{mysql: []uint16{1142}, states: []string{"42501"}}.has(err)
 }
 
+// LockTimeout reports whether a statement has waited too long for a lock.
+func LockTimeout(err error) bool {
+	return class{mysql: []uint16{1205}, states: []string{"55P03"}}.has(err)
+}
+
 // ReadOnly reports whether err comes from a server or a transaction that accepts no writes.
 func ReadOnly(err error) bool {
 	return class{mysql: []uint16{1290, 1792, 1836}, states: []string{"25006"}}.has(err)
