@@ -5,6 +5,7 @@ import (
 
 	"github.com/qiao-tx/qiao/saga/code"
 	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 // Config configures an [Engine]. Only Store, the log, is required. Coordinator makes sagas global transactions, Timeout
@@ -73,6 +74,8 @@ type SignalOptions = code.SignalOptions
 var (
 	// ErrRunning: the instance is running, here or in another process.
 	ErrRunning = driver.ErrRunning
+	// ErrUndoRequested comes with ErrRunning from Compensate: the request is stored, and the saga will be undone.
+	ErrUndoRequested = sagalog.ErrUndoRequested
 	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = driver.ErrClosed
 	// ErrNoService: a state names a service that this engine does not have.

@@ -35,6 +35,7 @@ func Open(ctx context.Context, cfg Config) (*Engine, error) {
 			return nil, fmt.Errorf("saga: %w", err)
 		}
 	}
+	d.WatchNotices(ctx, engines{e})
 	return e, nil
 }
 
@@ -54,6 +55,23 @@ func (e *Engine) canRun(ctx context.Context, id string) bool {
 		e.driver.Logger.Debug("saga: this process cannot run a saga of a dead node, and leaves it to others", "definition", id, "error", err)
 	}
 	return err == nil
+}
+
+// engines implements driver.Engines.
+type engines struct{ e *Engine }
+
+func (n engines) CanRun(ctx context.Context, definition string) bool {
+	return n.e.canRun(ctx, definition)
+}
+
+func (n engines) Wake(id string) bool { return n.e.code.Wake(id) }
+
+func (n engines) Undo(ctx context.Context, request machine.Notice) error {
+	_, d, err := n.e.driver.Load(ctx, request.Instance)
+	if err == nil {
+		_, err = n.e.carryOut(ctx, request.Instance, d, request.Kind)
+	}
+	return err
 }
 
 // Close refuses new sagas and waits for those that run. When ctx ends first, they are stopped where they are: an engine
@@ -182,25 +200,6 @@ func (e *Engine) SkipAndForward(ctx context.Context, id string, params map[strin
 		return nil, fmt.Errorf("saga %s: %w: a saga in code cannot skip a step", id, machine.ErrDenied)
 	}
 	return e.states.Forward(ctx, id, params, true)
-}
-
-// Compensate undoes what a saga did, the last state first, also after it has
-// succeeded. params replace variables. A saga that was undone is returned as it is.
-func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
-	return e.undo(ctx, id, params, driver.Always)
-}
-
-func (e *Engine) undo(ctx context.Context, id string, params map[string]any, may driver.Undoable) (*Saga, error) {
-	_, d, err := e.driver.Load(ctx, id)
-	switch {
-	case err != nil:
-		return nil, err
-	case d.Type != sagalog.Code:
-		return e.states.Compensate(ctx, id, params, may)
-	case len(params) > 0:
-		return nil, noParameters(id)
-	}
-	return e.code.Compensate(ctx, id, may)
 }
 
 // Recover resumes, in parallel, the sagas that this node was running when it stopped and those of dead nodes. Call it

@@ -228,7 +228,7 @@ func TestOneRunAtATime(t *testing.T) {
 	for _, engine := range []*saga.Engine{e, other} {
 		_, err = engine.Forward(t.Context(), run.ID, nil)
 		assert.ErrorIs(t, err, saga.ErrRunning)
-		_, err = engine.Compensate(t.Context(), run.ID, nil)
+		_, err = engine.Compensate(t.Context(), run.ID, map[string]any{"x": 1}) // which no request can carry
 		assert.ErrorIs(t, err, saga.ErrRunning)
 	}
 	n, err := other.Recover(t.Context())

@@ -66,7 +66,7 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 }
 
 func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {
-	_, d, err := r.e.driver.Load(ctx, b.XID)
+	log, d, err := r.e.driver.Load(ctx, b.XID)
 	if errors.Is(err, sagalog.ErrNotFound) {
 		return protocol.BranchPhaseTwoRollbacked, nil
 	}
@@ -78,14 +78,17 @@ func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchSta
 	if d.RecoverStrategy == string(statelang.Forward) && timedOut && b.ID == protocol.WholeSaga {
 		return protocol.BranchPhaseTwoCommitFailedRetryable, nil
 	}
-	may := driver.Always
-	if timedOut {
-		may = driver.UnlessSucceeded
+	kind := machine.UndoRequested
+	if timedOut && b.ID == protocol.WholeSaga {
+		if err := r.e.checkDeadline(log.Instance, d); err != nil {
+			return protocol.BranchPhaseTwoRollbackFailedRetryable, err
+		}
+		kind = machine.TimedOut
 	}
 	var saga *Saga
 	switch done := strconv.FormatInt(b.ID, 10); {
 	case b.ID == protocol.WholeSaga:
-		saga, err = r.e.undo(ctx, b.XID, nil, may)
+		saga, err = r.e.undo(ctx, log, d, kind)
 	case d.Type == sagalog.Code:
 		saga, err = r.e.code.CompensateExcept(ctx, b.XID, done)
 	default:

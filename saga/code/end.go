@@ -22,7 +22,7 @@ func (r *run) returned(ctx context.Context, err error) error {
 	case err == nil:
 		i.Status, i.Failure = machine.Succeeded, nil
 		i.EndParams = map[string]any{codeOut: r.out}
-		return r.finish(ctx)
+		return r.finishUnlessUndone(ctx)
 	}
 	i.Failure = r.FailureOf(err)
 	var step *StepError
@@ -31,7 +31,7 @@ func (r *run) returned(ctx context.Context, err error) error {
 	}
 	if errors.As(err, new(halt)) {
 		i.Status = machine.Unknown
-		return r.finish(ctx)
+		return r.finishUnlessUndone(ctx)
 	}
 	return r.fail(ctx)
 }
@@ -114,10 +114,15 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 	return r.finish(ctx)
 }
 
-// beginUndo returns the row of a compensation: a new one, or one that had begun.
+// beginUndo returns the row of a compensation: a new one, one that had begun, or after many failures the last again.
 func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
-	if row := r.h.Undo(cmd.row); row != nil && !row.Finished() {
-		return row, nil
+	switch last := r.h.Undo(cmd.row); {
+	case last == nil:
+	case !last.Finished():
+		return last, nil
+	case r.h.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
+		reopen(last)
+		return last, r.write(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
 	}
 	row := &machine.Row{ID: r.RowID(), InstanceID: r.inst.ID, Name: cmd.row.Name, Type: cmd.row.Type, ServiceName: r.program.Key(),
 		ServiceMethod: history.ShortPath(pathOfUndo + cmd.row.ServiceMethod), CompensatedFor: cmd.row.ID, ForUpdate: true,
@@ -128,6 +133,14 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 	}
 	r.h.Add(row)
 	return row, nil
+}
+
+// reopen prepares a finished row for another attempt.
+func reopen(row *machine.Row) {
+	row.Status = machine.Running
+	row.Ended = time.Time{}
+	row.Output = nil
+	row.Failure = nil
 }
 
 // fatal wraps an error of the engine, not of the undo: the run stops where it is.
@@ -154,18 +167,32 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 	row.Status, row.Failure = machine.Succeeded, nil
 	if why != nil {
 		row.Status, row.Failure = machine.Failed, r.FailureOf(why)
-		r.Logger.Warn("saga: a step could not be undone", "saga", r.inst.ID, "business_key", r.inst.BusinessKey,
-			"step", row.Name, "error", why)
 	}
 	r.h.End(row, time.Now(), "null")
 	return why != nil, r.write(ctx, &machine.Batch{Done: []*machine.Row{row}})
 }
 
 // finish writes the instance's end.
-func (r *run) finish(ctx context.Context) error {
-	i := r.inst
-	i.Live, i.Ended = false, time.Now().UTC().Truncate(time.Millisecond)
-	return r.write(ctx, &machine.Batch{Finish: i})
+func (r *run) finish(ctx context.Context) error { return r.write(ctx, r.endBatch()) }
+
+// finishUnlessUndone writes an end that leaves the steps standing. If the saga is to be undone, it does that instead.
+func (r *run) finishUnlessUndone(ctx context.Context) error {
+	b := r.endBatch()
+	r.UnlessUndoRequested(b)
+	if err := r.write(ctx, b); !errors.Is(err, sagalog.ErrUndoRequested) {
+		return err
+	}
+	r.inst.Live = true
+	r.inst.Ended = time.Time{}
+	r.inst.EndParams = nil
+	r.acceptUndo()
+	return r.fail(ctx)
+}
+
+func (r *run) endBatch() *machine.Batch {
+	r.inst.Live = false
+	r.inst.Ended = time.Now().UTC().Truncate(time.Millisecond)
+	return &machine.Batch{Finish: r.inst}
 }
 
 // runInner runs a nested saga, or continues it.
@@ -282,6 +309,9 @@ func (r *run) loadInner(ctx context.Context, cmd *command, key string) (*run, er
 // inner returns a run within this one.
 func (r *run) inner(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	inner := r.e.newRun(p, i, rows)
-	inner.undoRequested, inner.XID, inner.deadline = r.undoNested, r.XID, r.deadline
+	inner.XID = r.XID
+	inner.Root = r.Root
+	inner.undoRequested = r.undoNested
+	inner.deadline = r.deadline
 	return inner
 }

@@ -25,8 +25,8 @@ type Engine struct {
 	programs map[string]*Program // by name@version
 	// waiting are the instances that wait for a signal.
 	waiting map[string]listener
-	// watching: the poller for signals from other processes runs.
-	watching bool
+	// watching starts the poller for signals from other processes.
+	watching sync.Once
 }
 
 // New returns an Engine.
@@ -72,13 +72,13 @@ func (e *Engine) Register(ctx context.Context, p *Program) error {
 		return fmt.Errorf("saga: register %s: %w", p.Key(), err)
 	}
 	p.id = d.ID
+	e.watching.Do(func() { e.watchSignals(ctx) })
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.programs[p.Key()] != nil {
 		return fmt.Errorf("saga: register %s: it is registered already", p.Key())
 	}
 	e.programs[p.Key()] = p
-	e.watchSignals(context.WithoutCancel(ctx))
 	return nil
 }
 
@@ -99,6 +99,9 @@ func (e *Engine) defined(d sagalog.Definition) *Program {
 
 // Able returns an error if this process does not have the code of a definition.
 func (e *Engine) Able(d sagalog.Definition) error { return e.checkRegistered(e.defined(d), d.ID) }
+
+// TimeoutOf returns the time-out of a definition's sagas.
+func (e *Engine) TimeoutOf(d sagalog.Definition) time.Duration { return e.defined(d).Timeout }
 
 // checkRegistered fails if the code is not there.
 func (e *Engine) checkRegistered(p *Program, id string) error {
@@ -149,7 +152,9 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 	inst.BusinessKey = o.BusinessKey
 	r := e.newRun(p, inst, nil)
 	r.first = true
-	err = e.First(life, &machine.Batch{Insert: inst}, true)
+	starting, started := driver.WhileStarting(life, ctx)
+	defer started()
+	err = e.First(starting, &machine.Batch{Insert: inst}, true)
 	if errors.Is(err, sagalog.ErrUnanswered) {
 		e.launch(life, r, err)
 		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
@@ -209,7 +214,7 @@ func (e *Engine) replayTo(ctx context.Context, log *machine.Log, p *Program, aga
 
 // Compensate undoes a saga, also one that is running, if it may be undone.
 func (e *Engine) Compensate(ctx context.Context, id string, may driver.Undoable) (*driver.Saga, error) {
-	if e.UndoRunning(id, rollbackRequested()) {
+	if e.UndoRunning(id, driver.RollbackRequested()) {
 		if err := e.Ended(ctx, id); err != nil {
 			return nil, err
 		}
@@ -246,10 +251,6 @@ func (e *Engine) CompensateExcept(ctx context.Context, id, step string) (*driver
 	}))
 }
 
-func rollbackRequested() *machine.Failure {
-	return &machine.Failure{Class: "Compensate", Message: "a rollback was ordered"}
-}
-
 // resume returns a driver.Resume that writes the batch of begin and runs the saga. A nil batch means that nothing is to
 // be done.
 func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, error)) driver.Resume {
@@ -263,7 +264,7 @@ func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, erro
 			return nil, outcome(log.Instance, log.Rows, p), nil
 		}
 		if err == nil {
-			err = e.Log().Write(life, b)
+			err = e.restart(life, p, b)
 		}
 		if err != nil {
 			return nil, nil, fmt.Errorf("saga %s: %w", id, err)
@@ -274,6 +275,25 @@ func (e *Engine) resume(begin func(*machine.Log, *Program) (*machine.Batch, erro
 		}
 		return e.launch(life, r, nil), nil, nil
 	}
+}
+
+// restart writes the batch that restarts an instance. One that would go forward is undone instead if that was requested.
+func (e *Engine) restart(ctx context.Context, p *Program, b *machine.Batch) error {
+	i := b.Restart
+	if i.Compensation == "" {
+		e.TransactionOf(i, p.Key(), true).UnlessUndoRequested(b)
+	}
+	err := e.Log().Write(ctx, b)
+	if !errors.Is(err, sagalog.ErrUndoRequested) {
+		return err
+	}
+	e.UndoRunning(i.ID, driver.RollbackRequested())
+	i.Status = machine.Failed
+	i.Compensation = machine.Running
+	i.Failure = driver.RollbackRequested()
+	b.Unless = nil
+	b.Again = nil
+	return e.Log().Write(ctx, b)
 }
 
 // operationBatch returns the batch that restarts an instance to go forward or to be undone, or nil if nothing is to be
@@ -291,7 +311,7 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 		i.Compensation = machine.Running
 		if i.Live {
 			i.Status = machine.Failed
-			i.Failure = rollbackRequested()
+			i.Failure = driver.RollbackRequested()
 		}
 	case i.Compensation != "":
 		return nil, fmt.Errorf("%w: it is being undone; call Compensate to continue", machine.ErrDenied)
@@ -300,7 +320,7 @@ func (e *Engine) operationBatch(log *machine.Log, p *Program, undo bool) (*machi
 	default:
 		i.Status = machine.Running
 		if r := history.LastFailed(log.Rows); r != nil && !i.Live {
-			r.Status, r.Ended, r.Output, r.Failure = machine.Running, time.Time{}, nil, nil
+			reopen(r)
 			again = append(again, r)
 		}
 	}

@@ -23,7 +23,6 @@ type run struct {
 	program *Program
 	inst    *machine.Instance
 	h       *history.History
-	life    *driver.Life
 	// deadline is when the saga times out.
 	deadline time.Time
 	// replayed is closed when the replay has reached the end of the log.
@@ -71,15 +70,15 @@ type run struct {
 
 // newRun returns a run of an instance that the engine has activated.
 func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *run {
-	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows), life: e.Life(i.ID),
+	r := &run{Transaction: e.TransactionOf(i, p.Key(), true), e: e, program: p, inst: i, h: history.New(rows),
 		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),
 		open: map[string]*command{}, all: map[string]*command{}, results: make(chan completion), undoing: i.Compensation != "",
 		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
 	r.markReplayed = sync.OnceFunc(func() { close(r.replayed) })
 	at, _ := i.StartParams[codeTime].(int64)
 	r.now = time.UnixMilli(at).UTC()
-	if r.life != nil {
-		r.undoRequested = r.life.Undo
+	if life := e.Life(i.ID); life != nil {
+		r.undoRequested = life.Undo
 	}
 	return r
 }
@@ -220,18 +219,44 @@ func (r *run) begin(ctx context.Context) error {
 			b.Done = append(b.Done, row)
 		}
 	}
-	if err := r.write(ctx, &b); errors.Is(err, sagalog.ErrValue) {
+	return r.writeBegun(ctx, &b)
+}
+
+// writeBegun writes the rows of new commands. If the log refuses them, the saga is undone.
+func (r *run) writeBegun(ctx context.Context, b *machine.Batch) error {
+	r.UnlessUndoRequested(b)
+	err := r.write(ctx, b)
+	if err == nil {
 		for _, row := range b.Begun {
-			r.all[row.ServiceMethod].row = nil
+			r.h.Began(row)
 		}
-		return r.abortStep(err, r.open[b.Begun[0].ServiceMethod])
-	} else if err != nil {
-		return err
+		return nil
 	}
 	for _, row := range b.Begun {
-		r.h.Began(row)
+		r.all[row.ServiceMethod].row = nil
 	}
-	return nil
+	switch {
+	case errors.Is(err, sagalog.ErrUndoRequested):
+		r.acceptUndo()
+		return errUndo
+	case errors.Is(err, sagalog.ErrValue):
+		return r.abortStep(err, r.open[b.Begun[0].ServiceMethod])
+	}
+	return err
+}
+
+// acceptUndo makes a request to undo the reason of the instance's failure, and passes it to the rest of the saga.
+func (r *run) acceptUndo() {
+	r.UndoRunning(r.Root, driver.RollbackRequested())
+	r.inst.Failure = r.undoCause()
+}
+
+// undoCause is the failure of an instance that is undone from outside.
+func (r *run) undoCause() *machine.Failure {
+	if r.inst.ParentID != "" {
+		return &machine.Failure{Class: "Compensate", Message: "the outer saga is undone"}
+	}
+	return r.UndoCause(r.Root)
 }
 
 // assignID gives a new row its id. Steps and nested sagas get that of a branch.
@@ -391,10 +416,7 @@ func (r *run) await(ctx context.Context) (completion, error) {
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
 			err = errUndo
 		case <-r.undoRequested:
-			r.inst.Failure = &machine.Failure{Class: "Compensate", Message: "the outer saga is undone"}
-			if r.inst.ParentID == "" {
-				r.inst.Failure = r.life.Cause
-			}
+			r.inst.Failure = r.undoCause()
 			err = errUndo
 		case <-park:
 			err = driver.ErrClosed

@@ -73,7 +73,7 @@ func (e *Engine) signal(ctx context.Context, id, name string, payload any, o Sig
 	row := &machine.Row{ID: rowID, InstanceID: id, Name: name, Type: string(history.Signal), ServiceName: d.Name,
 		ServiceMethod: typeID(reflect.TypeOf(payload)), ServiceType: sentPrefix + strconv.FormatInt(now.UnixMilli(), 10),
 		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}
-	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}})
+	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Post: e.SignalNotice(id)})
 	if err != nil && (o.Key == "" || !errors.Is(err, sagalog.ErrExists)) {
 		return err
 	}

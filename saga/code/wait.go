@@ -2,11 +2,9 @@ package code
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
-	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/history"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
@@ -98,10 +96,23 @@ func (e *Engine) notify(id, name string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if l := e.waiting[id]; slices.Contains(l.names, name) {
-		select {
-		case l.wake <- struct{}{}:
-		default:
-		}
+		l.notify()
+	}
+}
+
+// Wake makes an instance read its signals, and reports whether it waits for one.
+func (e *Engine) Wake(id string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	l, waits := e.waiting[id]
+	l.notify()
+	return waits
+}
+
+func (l listener) notify() {
+	select {
+	case l.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -124,48 +135,4 @@ func (r *run) unlisten(news chan struct{}) {
 		defer r.e.mu.Unlock()
 		delete(r.e.waiting, r.inst.ID)
 	}
-}
-
-// pollInterval is how often the log is polled for signals from other processes.
-const pollInterval = time.Second
-
-// watchSignals looks for signals until the engine closes. The caller holds e.mu.
-func (e *Engine) watchSignals(ctx context.Context) {
-	if e.watching {
-		return
-	}
-	e.watching = true
-	ctx, stop := context.WithCancel(ctx)
-	e.Background(func() { <-e.Parked(); stop() }) // also a read that hangs
-	e.Background(func() {
-		for driver.Sleep(ctx, pollInterval) {
-			if err := e.pollSignals(ctx); err != nil && ctx.Err() == nil {
-				e.Logger.Warn("saga: signals from other processes could not be read; trying again", "error", err)
-			}
-		}
-	})
-}
-
-// pollChunk is how many instances share a query, and with it the names of their signals.
-const pollChunk = 100
-
-func (e *Engine) pollSignals(ctx context.Context) error {
-	e.mu.Lock()
-	waiting := maps.Clone(e.waiting)
-	e.mu.Unlock()
-	for ids := range slices.Chunk(slices.Collect(maps.Keys(waiting)), pollChunk) {
-		var names []string
-		for _, id := range ids {
-			names = append(names, waiting[id].names...)
-		}
-		slices.Sort(names)
-		rows, err := e.Signals(ctx, ids, slices.Compact(names))
-		if err != nil {
-			return err
-		}
-		for _, row := range rows {
-			e.notify(row.InstanceID, row.Name)
-		}
-	}
-	return nil
 }

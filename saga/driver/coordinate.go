@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -39,20 +38,6 @@ func (d *Driver) Begin(ctx context.Context, name string, known bool, timeout tim
 	return id, life, nil
 }
 
-// abandon ends the global transaction of a saga that did not begin. If that
-// fails, its time-out ends it: the engine does not know the saga then.
-func (d *Driver) abandon(ctx context.Context, id string, known bool) {
-	if d.Coordinator == nil || !known {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
-	defer cancel()
-	ctx = txlabel.Cause.With(ctx, "the saga did not start")
-	if _, err := d.Coordinator.Report(ctx, id, protocol.StatusFinished); err != nil {
-		d.Logger.Info("saga: the transaction of a saga that did not begin ends by its time-out", "xid", id, "error", err)
-	}
-}
-
 // rootID is the XID of an instance: its own id, or for one inside another the part
 // of ParentID that names the outer one.
 func rootID(i *machine.Instance) string {
@@ -77,11 +62,13 @@ type Transaction struct {
 	XID string
 	// Machine names the branches.
 	Machine string
+	// Root is the id of the outermost saga.
+	Root string
 }
 
 // TransactionOf returns the Transaction of an instance. known is as for Begin.
 func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
-	t := Transaction{Driver: d, Machine: name}
+	t := Transaction{Driver: d, Machine: name, Root: rootID(i)}
 	if d.Coordinator != nil && known {
 		t.XID = rootID(i)
 	}
@@ -134,39 +121,33 @@ func (t Transaction) Branch(ctx context.Context, state, data string) (string, er
 	return strconv.FormatInt(id, 10), nil
 }
 
-// reportEnd reports a logged end to the coordinator. If that fails, the coordinator sends a phase-two request later,
-// which is answered from the log.
-func (t Transaction) reportEnd(ctx context.Context, i *machine.Instance, timeout time.Duration) {
-	if t.XID == "" || i == nil || i.ParentID != "" || time.Since(i.Updated) > timeout {
-		return
-	}
-	if _, err := t.Coordinator.Report(withCause(ctx, i), t.XID, globalStatus(i)); err != nil {
-		t.Logger.Warn("saga: the coordinator was not told of the end; it will ask", "saga", t.XID, "business_key", i.BusinessKey, "error", err)
-	}
-}
-
-// withCause adds why an instance has failed, unless its engine has. One that may still commit has no cause.
-func withCause(ctx context.Context, i *machine.Instance) context.Context {
-	switch {
-	case i.Compensation == "" && i.Status != machine.Failed:
-		return txlabel.Cause.With(ctx, "")
-	case i.Failure != nil && txlabel.Cause.From(ctx) == "":
-		return txlabel.Cause.With(ctx, cmp.Or(i.Failure.Message, i.Failure.Class))
-	}
-	return ctx
-}
-
 // Write makes a batch durable and reports what it means to the coordinator. branch
 // returns the row that has the branch of a row that has ended, or nil.
 func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) error {
 	if b.Empty() {
 		return nil
 	}
+	t.AddNotices(b, timeout)
 	if err := t.Log().Write(ctx, b); err != nil {
 		return err
 	}
 	t.Tell(ctx, b, timeout, branch)
 	return nil
+}
+
+// AddNotices makes a batch that ends a saga leave a notice until that is reported, and remove the request to undo that
+// the run has carried out. Write calls it.
+func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
+	i := b.Finish
+	if t.board == nil || i == nil || i.ParentID != "" {
+		return
+	}
+	if t.reportsEnd(i, timeout) {
+		b.Post = []machine.Notice{unreported(i)}
+	}
+	if b.Unless == nil && t.UndoCause(i.ID) != nil {
+		b.Remove = []machine.Notice{undoRequest(i.ID, machine.UndoRequested)}
+	}
 }
 
 // Tell reports what a written batch means to the coordinator.
@@ -178,27 +159,9 @@ func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Du
 			}
 		}
 	}
-	t.reportEnd(ctx, b.Finish, timeout)
-}
-
-// globalStatus is what a coordinator is told of an instance's end
-// (DbAndReportTcStateLogStore.reportTransactionFinished).
-func globalStatus(i *machine.Instance) protocol.GlobalStatus {
-	switch {
-	case i.Compensation == machine.Succeeded:
-		return protocol.StatusRollbacked
-	case i.Compensation == machine.Failed, i.Compensation == machine.Unknown:
-		return protocol.StatusRollbackRetrying
-	case i.Compensation != "":
-		return protocol.StatusUnKnown
-	case i.Status == machine.Succeeded:
-		return protocol.StatusCommitted
-	case i.Status == machine.Failed:
-		return protocol.StatusFinished
-	case i.Status == machine.Unknown:
-		return protocol.StatusCommitRetrying
+	if t.reportsEnd(b.Finish, timeout) {
+		t.reportEnd(ctx, b)
 	}
-	return protocol.StatusUnKnown
 }
 
 // reportBranch reports how a run r ended; first is the one that has the branch.

@@ -23,6 +23,14 @@ type Driver struct {
 	needsRescan atomic.Bool
 	// branchesPausedUntil is when coordinators are asked about branches again; nil if they have always answered.
 	branchesPausedUntil atomic.Pointer[time.Time]
+	// board is the Store, if it keeps notices.
+	board sagalog.NoticeBoard
+	// noticesMissed: notices of signals may have expired unread.
+	noticesMissed atomic.Bool
+	failures      failures
+	reports       reports
+	// stopObserving removes the log's backlog from the metrics.
+	stopObserving func()
 
 	mu sync.Mutex
 	// definitions never change once they are in the log.
@@ -74,6 +82,10 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
 	}
+	d.board, _ = d.Store.(sagalog.NoticeBoard)
+	d.failures = newFailures(d.Logger)
+	d.reports = reports{unsent: map[string]report{}}
+	d.stopObserving = func() {}
 	d.rows.Store(uint64(rand.Uint32())) // apart from other drivers
 	// A driver that has just ended may have given ids of this millisecond to rows of the sagas that this one continues.
 	for opened := time.Now().UnixMilli(); time.Now().UnixMilli() == opened; {
@@ -119,6 +131,9 @@ func (d *Driver) Close(ctx context.Context) error {
 	case <-done:
 	case <-time.After(closeGrace):
 	}
+	d.removeAcknowledgedOnClose()
+	d.stopObserving()
+	d.failures.clear()
 	return err
 }
 
@@ -146,6 +161,29 @@ func (d *Driver) Background(f func()) {
 		d.work.Go(f)
 	}
 }
+
+// Every calls f at an interval until the driver begins to close, or f returns false. Each call is bounded in time.
+func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx context.Context) bool) {
+	d.Background(func() {
+		ctx, stop := context.WithCancel(context.WithoutCancel(ctx))
+		defer stop()
+		go func() { // also ends a read that hangs
+			select {
+			case <-d.park:
+				stop()
+			case <-ctx.Done():
+			}
+		}()
+		for more := true; more && Sleep(ctx, interval); {
+			round, cancel := context.WithTimeout(ctx, maxRound)
+			more = f(round)
+			cancel()
+		}
+	})
+}
+
+// maxRound bounds a round of background work, so that it outlives no dead connection.
+const maxRound = 5 * time.Minute
 
 // Unmarshal decodes JSON for application code, as Config.FloatNumbers says.
 func (d *Driver) Unmarshal(data []byte, into any) error {
@@ -260,18 +298,6 @@ func (d *Driver) Life(id string) *Life {
 	return d.running[id]
 }
 
-// UndoRunning makes a saga that this process runs undo itself. It reports whether there is one.
-func (d *Driver) UndoRunning(id string, cause *machine.Failure) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	l := d.running[id]
-	if l != nil && l.Cause == nil {
-		l.Cause = cause
-		close(l.Undo)
-	}
-	return l != nil
-}
-
 // Ended waits until this process has stopped running a saga. The error is why it has
 // stopped without an end.
 func (d *Driver) Ended(ctx context.Context, id string) error {
@@ -285,90 +311,4 @@ func (d *Driver) Ended(ctx context.Context, id string) error {
 	case <-ctx.Done():
 		return fmt.Errorf("saga %s goes on: %w", id, context.Cause(ctx))
 	}
-}
-
-// Saga is the state of one saga.
-type Saga struct {
-	ID, Machine, BusinessKey string
-	// Status is the outcome of its steps, and Compensation that of undoing them; empty if nothing was to be undone.
-	Status, Compensation machine.Status
-	// Failure is the error that ended it, or nil.
-	Failure *machine.Failure
-	// Variables are those at the end, or so far.
-	Variables map[string]any
-	// States are the runs of its states in the order of their start. They must not
-	// be changed.
-	States []*machine.Row
-	// Running: it has not ended.
-	Running bool
-}
-
-// StartOptions are for one saga.
-type StartOptions struct {
-	// BusinessKey is unique among the sagas of the tenant, if given: a second
-	// start with it fails with sagalog.ErrExists.
-	BusinessKey string
-}
-
-// Run is a saga under way.
-type Run struct {
-	// ID is the saga's.
-	ID string
-	// Settled is closed when Recover need not wait for the saga any longer; nil if it
-	// waits for the end.
-	Settled <-chan struct{}
-	done    chan struct{}
-	saga    *Saga
-	err     error
-}
-
-// Wait returns the saga once it has ended. If ctx ends first, the saga continues.
-func (r *Run) Wait(ctx context.Context) (*Saga, error) {
-	select {
-	case <-r.done:
-		return r.saga, r.err
-	case <-ctx.Done():
-		return nil, fmt.Errorf("saga %s goes on: %w", r.ID, context.Cause(ctx))
-	}
-}
-
-// Run calls run in a new goroutine to drive an active saga to its end, and then shown for its state. If unanswered is
-// not nil, the outcome of the first write is unknown, and run is called only if the saga is in the log.
-func (d *Driver) Run(ctx context.Context, id string, unanswered error, run func() error, shown func() *Saga) *Run {
-	r := &Run{ID: id, done: make(chan struct{})}
-	life := d.Life(id)
-	d.mu.Lock()
-	delete(d.refused, id)
-	d.mu.Unlock()
-	go func() {
-		defer close(r.done)
-		defer func() { d.endLife(id, r.err) }()
-		if r.err = d.Log().confirmInsert(ctx, id, unanswered); r.err == nil {
-			r.err = run()
-		}
-		if r.err != nil && !errors.Is(r.err, ErrChanged) {
-			r.err = fmt.Errorf("saga %s: %w", id, r.err)
-		}
-		if errors.Is(r.err, ErrClosed) && !d.isClosing() { // rejoin has stopped it
-			r.err = fmt.Errorf("saga %s: %w", id, sagalog.ErrFenced)
-		}
-		life.err, r.saga = r.err, shown()
-	}()
-	return r
-}
-
-// First makes the first write of an instance. Its caller can repeat it, so it is tried
-// once. After sagalog.ErrUnanswered Run finds out whether the instance has begun; after
-// any other error it has not, and its Life ends.
-func (d *Driver) First(ctx context.Context, b *machine.Batch, known bool) error {
-	if b.Empty() {
-		return nil
-	}
-	d.markOwned(b.Instance())
-	err := d.Store.Write(ctx, b)
-	if err != nil && !errors.Is(err, sagalog.ErrUnanswered) {
-		d.abandon(ctx, b.Instance().ID, known)
-		d.dropLife(b.Instance().ID)
-	}
-	return err
 }

@@ -135,6 +135,14 @@ func networkClasses(f *machine.Failure, err error) {
 
 // NotUndone names the run that could not be undone last, and says why; empty if there is none.
 func NotUndone(rows []*machine.Row) string {
+	name, why := notUndone(rows)
+	if why == nil {
+		return ""
+	}
+	return name + " could not be undone: " + why.Message
+}
+
+func notUndone(rows []*machine.Row) (name string, why *machine.Failure) {
 	for _, row := range slices.Backward(rows) {
 		if row.IsCompensation() && row.Status != machine.Succeeded && row.Failure != nil {
 			name := row.Name // in a state machine that of the compensation
@@ -143,8 +151,8 @@ func NotUndone(rows []*machine.Row) string {
 					name = undone.Name
 				}
 			}
-			return name + " could not be undone: " + row.Failure.Message
+			return name, row.Failure
 		}
 	}
-	return ""
+	return "", nil
 }

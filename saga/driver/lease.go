@@ -37,7 +37,8 @@ func (d *Driver) endLife(id string, err error) {
 	}
 	d.mu.Unlock()
 	if refused {
-		d.Logger.Warn("saga: this process cannot run a saga, and leaves it to others", "saga", id, "error", err)
+		d.failures.takeovers.Failed(context.Background(), d.Application, id,
+			"saga: this process cannot run a saga, and leaves it to others", "saga", id, "error", err)
 	}
 	if refused || stopped && d.isClosing() {
 		d.releaseIdle()
@@ -79,16 +80,27 @@ func (d *Driver) releaseIdle() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), releaseTimeout)
 	defer cancel()
+	const task = "release"
 	if err := store.Release(ctx, batch); err != nil {
 		d.needsRescan.Store(true) // the next search finds and declines them; after Close the node's lease expires
-		d.Logger.Warn("saga: sagas could not be released; other nodes get them later", "sagas", len(batch), "error", err)
+		d.failures.takeovers.Failed(ctx, d.Application, task, "saga: sagas could not be released; other nodes get them later",
+			"sagas", len(batch), "error", err)
+		return
 	}
+	d.failures.takeovers.Done(ctx, d.Application, task)
 }
 
 func (d *Driver) hasRefused(id string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.refused[id] != nil
+}
+
+func (d *Driver) forgetRefusal(ctx context.Context, id string) {
+	d.mu.Lock()
+	delete(d.refused, id)
+	d.mu.Unlock()
+	d.failures.takeovers.Done(ctx, d.Application, id)
 }
 
 // checkReleased finds out for Busy whether an active saga is released. It must follow the read of the instance, so that

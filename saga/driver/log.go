@@ -27,18 +27,21 @@ const (
 	logAttempts  = 10
 )
 
-// retry takes the outcome of a first attempt, and tries again until one succeeds.
-func (l Log) retry(ctx context.Context, id string, err error, again func() error) error {
+// retry makes attempts until one succeeds. The first is another function, as it need not look for its own traces.
+func (l Log) retry(ctx context.Context, id string, first, again func() error) error {
+	failing := l.d.failures.log
+	defer failing.Done(ctx, l.d.Application, id)
+	err := l.d.unlessStalled(ctx, id, first)
 	from := time.Now()
 	for n := 1; err != nil && !isPermanent(err) && ctx.Err() == nil; n++ {
 		if n > logAttempts && (l.d.isClosing() || time.Since(from) > l.d.Timeout) {
 			break
 		}
-		l.d.Logger.Warn("saga: the log failed; trying again", "saga", id, "error", err)
+		failing.Failed(ctx, l.d.Application, id, "saga: the log failed; trying again", "saga", id, "error", err)
 		if !Sleep(ctx, backoff.Delay(n-1, firstLogWait, maxLogWait)) {
 			break
 		}
-		err = again()
+		err = l.d.unlessStalled(ctx, id, again)
 	}
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ErrClosed) {
 		err = fmt.Errorf("%w: %w", ErrClosed, err)
@@ -65,7 +68,7 @@ func OutageOf(err error) error {
 // Write makes a Batch durable exactly once: before a retry it checks whether the log already has it.
 func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 	id := b.Instance().ID
-	err := l.retry(ctx, id, l.d.Store.Write(ctx, b), func() error {
+	err := l.retry(ctx, id, func() error { return l.d.Store.Write(ctx, b) }, func() error {
 		log, err := l.d.Store.Load(ctx, id)
 		if errors.Is(err, sagalog.ErrNotFound) && b.Insert != nil {
 			err = nil
@@ -84,7 +87,10 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 // confirmInsert finds out whether an instance is in the log whose first write was not answered.
 // The error is sagalog.ErrNotFound if it is not.
 func (l Log) confirmInsert(ctx context.Context, id string, unanswered error) error {
-	return l.retry(ctx, id, unanswered, func() error {
+	if unanswered == nil {
+		return nil
+	}
+	return l.retry(ctx, id, func() error { return unanswered }, func() error {
 		_, err := l.d.Store.Load(ctx, id)
 		return err
 	})
@@ -93,28 +99,28 @@ func (l Log) confirmInsert(ctx context.Context, id string, unanswered error) err
 // Children is Store.Children with retries.
 func (l Log) Children(ctx context.Context, parentID string) (ids []string, err error) {
 	read := func() error { ids, err = l.d.Store.Children(ctx, parentID); return err }
-	err = l.retry(ctx, parentID, read(), read)
+	err = l.retry(ctx, parentID, read, read)
 	return ids, err
 }
 
 // Load is Driver.Load with retries.
 func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.Definition, err error) {
 	read := func() error { log, of, err = l.d.Load(ctx, id); return err }
-	err = l.retry(ctx, id, read(), read)
+	err = l.retry(ctx, id, read, read)
 	return log, of, err
 }
 
 // Signals is Driver.Signals for one instance, with retries.
 func (l Log) Signals(ctx context.Context, id string, names []string) (rows []*machine.Row, err error) {
 	read := func() error { rows, err = l.d.Signals(ctx, []string{id}, names); return err }
-	err = l.retry(ctx, id, read(), read)
+	err = l.retry(ctx, id, read, read)
 	return rows, err
 }
 
 // isPermanent reports whether a retry cannot help.
 func isPermanent(err error) bool {
 	for _, known := range []error{sagalog.ErrValue, sagalog.ErrTaken, sagalog.ErrFenced, sagalog.ErrExists, sagalog.ErrNotFound, sagalog.ErrUnreadable,
-		ErrFault, ErrClosed, ErrChanged, ErrNotRegistered, errUndefined} {
+		sagalog.ErrUndoRequested, ErrFault, ErrClosed, ErrChanged, ErrNotRegistered, errUndefined} {
 		if errors.Is(err, known) {
 			return true
 		}

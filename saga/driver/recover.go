@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backlog"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -69,6 +70,7 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 	d.mu.Lock()
 	clear(d.refused) // the engine may have got more code since
 	d.mu.Unlock()
+	d.failures.takeovers.Clear()
 	var own, adopted []*machine.Log
 	var ofOwn, ofDead error
 	var all sync.WaitGroup
@@ -80,7 +82,8 @@ func (d *Driver) Recover(ctx context.Context, resume Resume) (int, error) {
 		}
 	})
 	all.Go(func() { // takes a while if there are any
-		if adopted, ofDead = d.Store.Adopt(ctx); ofDead != nil {
+		adopted, ofDead = d.adopt(ctx)
+		if ofDead != nil {
 			d.needsRescan.Store(true)
 		}
 		d.startAdopting(context.WithoutCancel(ctx), resume)
@@ -203,32 +206,58 @@ func (d *Driver) startAdopting(ctx context.Context, resume Resume) {
 	ctx, d.stopAdopting = context.WithCancel(ctx)
 	d.work.Go(func() {
 		for Sleep(ctx, adoptInterval) {
-			logs, err := d.Store.Adopt(ctx)
-			if err == nil && d.needsRescan.CompareAndSwap(true, false) {
-				var own []*machine.Log
-				own, err = d.Store.Interrupted(ctx)
-				logs = append(logs, own...) // a saga that is in both is activated once
-			}
+			logs, err := d.search(ctx)
 			if errors.Is(err, sagalog.ErrFenced) {
-				if err = d.rejoin(ctx); errors.Is(err, sagalog.ErrFenced) {
-					d.Logger.Error("saga: this engine can run nothing any more; start it again", "error", err)
-					return
-				}
-				logs = nil
-				d.needsRescan.Store(true)
+				d.failures.log.Failed(ctx, d.Application, searchTask, "saga: this engine is fenced off", "error", err) // for the metrics
+				d.Logger.Error("saga: this engine can run nothing any more; start it again", "error", err)
+				return
 			}
-			if err != nil && ctx.Err() == nil {
-				d.needsRescan.Store(true)
-				d.Logger.Warn("saga: interrupted sagas could not be continued", "error", err)
+			track(ctx, d.failures.log, d.Application, searchTask, err)
+			if len(logs) > 0 { // some may last, and other nodes may die meanwhile
+				d.work.Go(func() { track(ctx, d.failures.takeovers, d.Application, "recovery", d.recoverAll(ctx, logs, resume)) })
 			}
-			if len(logs) == 0 {
-				continue
-			}
-			d.work.Go(func() { // some may last, and other nodes may die meanwhile
-				if err := d.recoverAll(ctx, logs, resume); err != nil && ctx.Err() == nil {
-					d.Logger.Warn("saga: interrupted sagas could not be continued", "error", err)
-				}
-			})
 		}
 	})
+}
+
+const searchTask = "search"
+
+// track notes the outcome of a task that continues interrupted sagas.
+func track(ctx context.Context, f *backlog.Failures, resource, task string, err error) {
+	switch {
+	case err == nil:
+		f.Done(ctx, resource, task)
+	case ctx.Err() == nil:
+		f.Failed(ctx, resource, task, "saga: interrupted sagas could not be continued", "error", brief(err))
+	}
+}
+
+// search returns the sagas to resume: those of dead nodes, and this node's own if some may have stopped. The error is
+// sagalog.ErrFenced only if the node cannot rejoin.
+func (d *Driver) search(ctx context.Context) ([]*machine.Log, error) {
+	logs, err := d.adopt(ctx)
+	if err == nil && d.needsRescan.CompareAndSwap(true, false) {
+		var own []*machine.Log
+		own, err = d.Store.Interrupted(ctx)
+		logs = append(logs, own...) // a saga that is in both is activated once
+	}
+	if err != nil {
+		d.needsRescan.Store(true)
+	}
+	if errors.Is(err, sagalog.ErrFenced) {
+		return nil, d.rejoin(ctx)
+	}
+	return logs, err
+}
+
+// adopt is Store.Adopt. A node that is frozen in a transaction is no error: a later search gets its sagas.
+func (d *Driver) adopt(ctx context.Context) ([]*machine.Log, error) {
+	const task = "takeover"
+	logs, err := d.Store.Adopt(ctx)
+	if errors.Is(err, sagalog.ErrNodeLocked) {
+		track(ctx, d.failures.takeovers, d.Application, task, err)
+		return logs, nil
+	}
+	d.failures.takeovers.Done(ctx, d.Application, task)
+	return logs, err
 }

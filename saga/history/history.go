@@ -266,6 +266,16 @@ func (h *History) ToUndo() []*machine.Row {
 // Undo returns the last row that undoes r, or nil.
 func (h *History) Undo(r *machine.Row) *machine.Row { return h.undos[r.ID] }
 
+// UndoAttempts counts the rows that undo r.
+func (h *History) UndoAttempts(r *machine.Row) (n int) {
+	for _, other := range h.rows {
+		if other.CompensatedFor == r.ID {
+			n++
+		}
+	}
+	return n
+}
+
 // LastFailed returns the row whose failure came last, or nil: what Forward runs
 // again.
 func LastFailed(rows []*machine.Row) *machine.Row {

@@ -76,6 +76,8 @@ type Execution struct {
 	vars     map[string]any
 	now      time.Time
 	step     Step
+	// before is the instance as it was when the step was opened.
+	before Instance
 
 	// tasks are the calls in flight.
 	tasks map[*Row]*task
@@ -158,6 +160,7 @@ func (x *Execution) Machine() *statelang.Machine { return x.program.Machine }
 // openStep begins a step at the time now.
 func (x *Execution) openStep(now time.Time) {
 	x.now, x.step, x.passed, x.deferred = now.UTC().Truncate(time.Millisecond), Step{}, 0, false
+	x.before = *x.Instance
 }
 
 // closeStep completes the step and returns it.

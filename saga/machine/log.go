@@ -113,6 +113,10 @@ type Batch struct {
 	Guard *Instance
 	// Begun rows are new. Again rows are used for another run. Done rows have ended.
 	Begun, Again, Done []*Row
+	// Post and Remove are the notices to add and to delete. Unless is one whose presence refuses the Batch. Only a store
+	// that keeps notices gets them.
+	Post, Remove []Notice
+	Unless       *Notice
 }
 
 // Empty reports whether there is nothing to write.

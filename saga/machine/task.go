@@ -162,17 +162,30 @@ func (x *Execution) record(t *task, r *Row) *Row {
 	return r
 }
 
-// reused returns the row to use again, if the machine keeps one row for all runs.
+// MaxAttemptRows bounds the rows that the attempts of one state or compensation leave in the log. Further attempts use
+// the last row again, so that a retry costs the same however many came before it.
+const MaxAttemptRows = 10
+
+// reused returns the row to use again, if the machine keeps one row for all runs or there are enough.
 func (x *Execution) reused(s *state, r *Row) *Row {
 	m := x.program.Machine
 	_, element := r.State()
 	switch {
 	case element >= 0 && x.loop != nil && x.loop.runs[element] == nil: // the rows of a loop's visit follow each other, so that a crash finds them
 		return nil
-	case r.RetriedFor != "" && x.Row(r.RetriedFor).Compensation != Succeeded && overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate):
-		return x.Row(r.RetriedFor)
-	case r.CompensatedFor != "" && overridden(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate):
-		if all := x.compensationsOf(r.CompensatedFor); len(all) > 0 {
+	case r.RetriedFor != "":
+		before := x.Row(r.RetriedFor)
+		// A crash finds its place by the last row, so only that one, or an element of a loop, can stand for a later run.
+		enough := suffix(before.ID, ".") >= MaxAttemptRows-1 && (element >= 0 || before == x.Rows[len(x.Rows)-1])
+		if before.Compensation != Succeeded && (enough || overridden(x.settings.RetryUpdate, m.RetryUpdate, s.RetryUpdate)) {
+			return before
+		}
+	case r.CompensatedFor != "":
+		all := x.compensationsOf(r.CompensatedFor)
+		if len(all) >= MaxAttemptRows {
+			return all[len(all)-1]
+		}
+		if len(all) > 0 && overridden(x.settings.CompensateUpdate, m.CompensateUpdate, s.CompensateUpdate) {
 			return all[0]
 		}
 	}

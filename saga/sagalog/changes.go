@@ -16,7 +16,7 @@ import (
 type change struct {
 	kind changeKind
 	args []any
-	// unmatched is the error if no row is changed; nil if that is no error.
+	// unmatched is the error if no row is changed, or if a check fails; nil if that is no error.
 	unmatched error
 }
 
@@ -38,6 +38,9 @@ const (
 	finishInstance
 	deleteOwner
 	disown
+	deleteNotice
+	insertNotice
+	checkNotice
 	changeKinds
 )
 
@@ -69,6 +72,7 @@ var templates = [changeKinds]template{
 	finishInstance:  templateOf("{p}state_machine_inst", "gmt_end excep end_params status compensation_status is_running", "id gmt_updated"),
 	deleteOwner:     templateOf("qiao_saga_owner", "", "machine_inst_id"),
 	disown:          templateOf("qiao_saga_owner", "", "machine_inst_id node"),
+	insertNotice:    templateOf("qiao_saga_owner", "machine_inst_id node", ""),
 }
 
 // inserts reports whether the form is an INSERT, which may take several rows.
@@ -82,9 +86,8 @@ func (f template) where() string { return " WHERE " + strings.Join(f.key, equals
 func (f template) text(rows int) string {
 	switch {
 	case f.inserts():
-		row := "(" + strings.TrimSuffix(strings.Repeat("?, ", len(f.columns)), ", ") + ")"
-		return "INSERT INTO " + f.table + " (" + strings.Join(f.columns, ", ") + ") VALUES " +
-			strings.TrimSuffix(strings.Repeat(row+", ", rows), ", ")
+		row := "(" + repeat("?", ", ", len(f.columns)) + ")"
+		return "INSERT INTO " + f.table + " (" + strings.Join(f.columns, ", ") + ") VALUES " + repeat(row, ", ", rows)
 	case len(f.columns) == 0:
 		return "DELETE FROM " + f.table + f.where()
 	}
@@ -123,6 +126,7 @@ func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
 			l.add(deleteOwner, nil, i.ID)
 		}
 	}
+	l.notices(b)
 	return l.all, l.err
 }
 

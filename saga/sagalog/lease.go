@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
@@ -39,8 +41,8 @@ func (s *SQL) beginEpoch(ctx context.Context, may func(aliveUntil int64) error) 
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		err := c.QueryRowContext(ctx, s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), s.cfg.Node).Scan(&epoch, &until)
 		if errors.Is(err, sql.ErrNoRows) {
-			// Purge may have deleted the row of a process that is only paused: begin beyond all earlier epochs.
-			epoch, until = time.Now().UnixMilli(), s.aliveUntil()
+			epoch = firstEpoch()
+			until = s.aliveUntil()
 			s.unconfirmedLeases = append(s.unconfirmedLeases, until)
 			_, err = c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, ?, ?)"), s.cfg.Node, epoch, until)
 			return err
@@ -51,7 +53,8 @@ func (s *SQL) beginEpoch(ctx context.Context, may func(aliveUntil int64) error) 
 		if err != nil {
 			return err
 		}
-		epoch, until = epoch+1, s.aliveUntil()
+		epoch = nextEpoch(epoch)
+		until = s.aliveUntil()
 		s.unconfirmedLeases = append(s.unconfirmedLeases, until)
 		_, err = c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = ?, alive_until = ? WHERE node = ?"), epoch, until, s.cfg.Node)
 		return err
@@ -75,14 +78,14 @@ func (s *SQL) renewLease(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
-			_ = s.submit(ctx, &entry{heartbeat: true, done: make(chan error, 1)})
+			_ = s.submit(ctx, request{heartbeat: true})
 		}
 	}
 }
 
 // Adopt implements Store.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
-	ids, err := s.adopt(ctx)
+	ids, locked, err := s.adopt(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
 	}
@@ -94,6 +97,9 @@ func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 		return nil, err
 	}
 	released, err := s.loadListed(ctx, ids, s.releasedByOthers)
+	if err == nil && len(locked) > 0 {
+		err = fmt.Errorf("saga log: take over from %s: %w", strings.Join(locked, ", "), ErrNodeLocked)
+	}
 	return append(adopted, released...), err
 }
 
@@ -109,24 +115,57 @@ type expiredNode struct {
 }
 
 // adopt takes over from nodes whose lease has expired. It first waits for a late heartbeat, as they may only have
-// suffered from an outage of the database, or from clock skew.
-func (s *SQL) adopt(ctx context.Context) (ids []string, err error) {
-	var epoch int64
-	err = s.cfg.DB.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"), s.cfg.Node).Scan(&epoch)
-	if err != nil && !errors.Is(err, sql.ErrNoRows) {
-		return nil, err
+// suffered from an outage of the database, or from clock skew. locked are the nodes that are frozen in a transaction.
+func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
+	current, err := s.column(ctx, "SELECT node FROM qiao_saga_node WHERE node = ? AND epoch = ?", s.cfg.Node, s.epoch.Load())
+	if err != nil {
+		return nil, nil, err
 	}
-	if epoch != s.epoch.Load() {
-		return nil, fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
+	if len(current) == 0 {
+		return nil, nil, fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
 	}
+	definitions, err := s.adoptable(ctx)
+	if err != nil || len(definitions) == 0 {
+		return nil, nil, err
+	}
+	select {
+	case <-time.After(s.cfg.Lease / 2):
+	case <-s.closed:
+		return nil, nil, ErrClosed
+	case <-ctx.Done():
+		return nil, nil, context.Cause(ctx)
+	}
+	nodes, err := s.expiredNodes(ctx) // again, so as not to lock the rows of nodes that live
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, n := range nodes {
+		if len(definitions[n]) == 0 {
+			continue
+		}
+		taken, err := s.takeOver(ctx, n, definitions[n])
+		switch {
+		case sqlerr.LockTimeout(err):
+			locked = append(locked, n.node)
+		case err != nil:
+			return nil, nil, err
+		default:
+			ids = append(ids, taken...)
+		}
+	}
+	return ids, locked, nil
+}
+
+// adoptable returns the definitions that this node can run, by the expired nodes that own instances of them.
+func (s *SQL) adoptable(ctx context.Context) (map[expiredNode][]string, error) {
 	nodes, err := s.expiredNodes(ctx)
 	if err != nil {
 		return nil, err
 	}
 	definitions := map[expiredNode][]string{}
 	for _, n := range nodes {
-		all, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT DISTINCT i.machine_id FROM qiao_saga_owner o "+
-			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ?"), n.node))
+		all, err := s.column(ctx, "SELECT DISTINCT i.machine_id FROM qiao_saga_owner o "+
+			"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE o.node = ?", n.node)
 		if err != nil {
 			return nil, err
 		}
@@ -137,55 +176,26 @@ func (s *SQL) adopt(ctx context.Context) (ids []string, err error) {
 			definitions[n] = all
 		}
 	}
-	if len(definitions) == 0 {
-		return nil, nil
-	}
-	select {
-	case <-time.After(s.cfg.Lease / 2):
-	case <-s.closing:
-		return nil, errClosed
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
-	}
-	if nodes, err = s.expiredNodes(ctx); err != nil { // nodes that live would lock each other's rows in takeOver
-		return nil, err
-	}
-	for _, n := range nodes {
-		if len(definitions[n]) == 0 {
-			continue
-		}
-		taken, err := s.takeOver(ctx, n, definitions[n])
-		if err != nil {
-			return nil, err
-		}
-		ids = append(ids, taken...)
-	}
-	return ids, nil
+	return definitions, nil
 }
 
-func (s *SQL) expiredNodes(ctx context.Context) (nodes []expiredNode, err error) {
-	rows, err := s.cfg.DB.QueryContext(ctx, s.q("SELECT node, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND node <> ? "+
-		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)"), time.Now().UnixMilli(), s.cfg.Node)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { _ = rows.Close() }()
-	for rows.Next() {
-		var n expiredNode
-		if err := rows.Scan(&n.node, &n.until); err != nil {
-			return nil, err
-		}
-		nodes = append(nodes, n)
-	}
-	return nodes, rows.Err()
+func (s *SQL) expiredNodes(ctx context.Context) ([]expiredNode, error) {
+	return s.readNodes(ctx, "SELECT node, alive_until FROM qiao_saga_node n WHERE alive_until < ? AND node <> ? "+
+		"AND node NOT"+likePlaceholder+" AND EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.node = n.node)", time.Now().UnixMilli(), s.cfg.Node)
 }
 
-// takeOver makes a node's instances of some definitions this one's, unless the node has sent a heartbeat.
+func (s *SQL) readNodes(ctx context.Context, query string, args ...any) (nodes []expiredNode, err error) {
+	err = s.each(ctx, query, args, func(r *record) error {
+		nodes = append(nodes, expiredNode{r.text("node"), r.number("alive_until")})
+		return nil
+	})
+	return nodes, err
+}
+
+// takeOver makes a node's instances of some definitions this one's, unless the node has sent a heartbeat. It tries once,
+// and locks the other node's row first: while it waits for that, this node's own writes go on.
 func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []string) (ids []string, err error) {
-	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		if err := s.lockNode(ctx, c); err != nil {
-			return err
-		}
+	err = s.session.run(ctx, s.cfg.DB, func(ctx context.Context, c *sql.Conn) error {
 		now := time.Now().UnixMilli() // Purge reads from the epoch how long the node has been gone
 		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
 			"alive_until = ? WHERE node = ? AND alive_until = ?"), now, now, takenOver, from.node, from.until)
@@ -201,7 +211,10 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 		if err != nil {
 			return err
 		}
-		return s.transfer(ctx, c, ids, from.node, s.cfg.Node)
+		if err := s.transfer(ctx, c, ids, from.node, s.cfg.Node); err != nil {
+			return err
+		}
+		return s.lockNode(ctx, c)
 	})
 	return ids, err
 }
@@ -241,8 +254,8 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?) "+
-		"AND EXISTS (SELECT 1 FROM qiao_saga_node WHERE node = ? AND epoch = ?)"), s.cfg.Node, s.placeholder(), s.cfg.Node, s.epoch.Load()))
+	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?) "+
+		"AND EXISTS (SELECT 1 FROM qiao_saga_node WHERE node = ? AND epoch = ?)", s.cfg.Node, s.placeholder(), s.cfg.Node, s.epoch.Load())
 	if err != nil {
 		return nil, fmt.Errorf("saga log: interrupted instances: %w", err)
 	}

@@ -19,10 +19,14 @@ const purgeChunk = 150
 // purgePage is how many instances one statement looks at.
 const purgePage = 10 * purgeChunk
 
+// reportDelay is how long the notice of an end may outlast its report. Purge cannot tell from a younger notice whether
+// the coordinator still needs the instance.
+const reportDelay = time.Minute
+
 // Purge deletes the instances that ended before a time, with all that the log has of them, and returns how many there
 // were. Instances inside others go with these. What an operator may still have to repair stays: an instance that has
-// failed half-way and is not undone. It also deletes the nodes that own nothing and have been gone since that time, and
-// for a day at least.
+// failed half-way and is not undone. So does one whose end the coordinator has not heard of. It also deletes the nodes
+// that own nothing and have been gone since that time, and for a day at least.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
@@ -34,6 +38,12 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 }
 
 func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
+	var keep []string
+	if time.Since(before) > reportDelay {
+		if keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested); err != nil {
+			return 0, err
+		}
+	}
 	// As a CASE, the condition tempts no database to read by another index than the primary key.
 	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
@@ -43,7 +53,9 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 		var ids []string
 		more = false
 		err := s.each(ctx, page, append(args, last), func(r *record) error {
-			if last, more = r.text("id"), true; r.flag("is_old") {
+			last = r.text("id")
+			more = true
+			if _, kept := slices.BinarySearch(keep, last); r.flag("is_old") && !kept {
 				ids = append(ids, last)
 			}
 			return nil

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 
@@ -37,18 +38,6 @@ const instanceColumns = "id, machine_id, tenant_id, parent_id, business_key, gmt
 const rowColumns = "id, machine_inst_id, name, type, business_key, gmt_started, service_name, service_method, " +
 	"service_type, is_for_update, status, input_params, output_params, excep, gmt_end, state_id_compensated_for, state_id_retried_for"
 
-// awaitPendingCommit waits until a commit with an unknown outcome has ended, so that a read sees the result. An empty
-// transaction does that, as each one locks this node's row.
-func (s *SQL) awaitPendingCommit(ctx context.Context) error {
-	if !s.pending.Load() {
-		return nil
-	}
-	if err := s.submit(ctx, &entry{done: make(chan error, 1), until: ctx.Done()}); !errors.Is(err, ErrFenced) {
-		return err
-	}
-	return nil
-}
-
 // Load implements Store.
 func (s *SQL) Load(ctx context.Context, id string) (*machine.Log, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
@@ -69,7 +58,7 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q("SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?"), key, tenant))
+	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?", key, tenant)
 	if err == nil && len(ids) == 0 {
 		err = ErrNotFound
 	}
@@ -84,7 +73,7 @@ func (s *SQL) Children(ctx context.Context, parentID string) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC"), parentID))
+	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id = ? ORDER BY gmt_started DESC", parentID)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: instances of %s: %w", parentID, err)
 	}
@@ -113,7 +102,7 @@ func inList(ids []string) (in string, args []any) {
 	for _, id := range ids {
 		args = append(args, id)
 	}
-	return "(" + strings.TrimSuffix(strings.Repeat("?, ", len(ids)), ", ") + ")", args
+	return "(" + repeat("?", ", ", len(ids)) + ")", args
 }
 
 // loadChunk is how many instances one SELECT reads.
@@ -195,13 +184,37 @@ func (s *SQL) loadOverflow(ctx context.Context, byID map[string]*machine.Log, id
 	return nil
 }
 
-// each calls f for the rows of a query.
-func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
+// read runs a query outside of a transaction, as one of at most maxReads. f must not read again.
+func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Rows) error) error {
+	select {
+	case s.reading <- struct{}{}:
+		defer func() { <-s.reading }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q(query), args...)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = rows.Close() }()
+	return f(rows)
+}
+
+// column reads the one column of a query.
+func (s *SQL) column(ctx context.Context, query string, args ...any) (all []string, err error) {
+	err = s.read(ctx, query, args, func(rows *sql.Rows) error {
+		all, err = scanStrings(rows, nil)
+		return err
+	})
+	return all, err
+}
+
+// each calls f for the rows of a query.
+func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
+	return s.read(ctx, query, args, func(rows *sql.Rows) error { return s.scanRecords(rows, f) })
+}
+
+func (s *SQL) scanRecords(rows *sql.Rows, f func(r *record) error) error {
 	names, err := rows.Columns()
 	if err != nil {
 		return err
@@ -255,6 +268,12 @@ func (r *record) bytes(column string) []byte {
 		return []byte(v)
 	}
 	return nil
+}
+
+func (r *record) number(column string) int64 {
+	n, err := strconv.ParseInt(r.text(column), 10, 64)
+	r.fail(column, err)
+	return n
 }
 
 func (r *record) flag(column string) bool {
@@ -348,7 +367,7 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	l.add(insertDefinition, nil, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
 		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
 	if err = l.err; err == nil {
-		err = s.submit(ctx, &entry{changes: l.all, done: make(chan error, 1)})
+		err = s.submit(ctx, request{changes: l.all})
 	}
 	if err != nil {
 		return d, fmt.Errorf("saga log: store state machine %q: %w", d.Name, err)
@@ -387,11 +406,8 @@ func (s *SQL) definition(ctx context.Context, what, where string, args ...any) (
 // Read returns an instance and its definition without joining the node that cfg
 // names: for tools that look and change nothing.
 func Read(ctx context.Context, cfg Config, id string) (*machine.Log, Definition, error) {
-	if err := cfg.applyDefaults(); err != nil {
-		return nil, Definition{}, err
-	}
-	s := &SQL{cfg: cfg, limits: unlimited}
-	if err := s.probe(ctx); err != nil {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
 		return nil, Definition{}, err
 	}
 	log, err := s.Load(ctx, id)

@@ -8,10 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
-
-	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
@@ -48,7 +45,7 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 			for _, id := range ids {
 				args = append(args, id, s.stamp(instances[id]))
 			}
-			where := strings.TrimSuffix(strings.Repeat("id = ? AND gmt_updated = ? OR ", len(ids)), " OR ")
+			where := repeat("id = ? AND gmt_updated = ?", " OR ", len(ids))
 			unchanged, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE "+where), args...))
 			if err != nil {
 				return err
@@ -67,9 +64,8 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 
 // Released implements Releaser.
 func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
-	found, err := scanStrings(s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx),
-		s.q("SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder),
-		id, s.placeholder()))
+	found, err := s.column(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node <> ? AND node"+likePlaceholder,
+		id, s.placeholder())
 	if err != nil {
 		return false, fmt.Errorf("saga log: owner of instance %s: %w", id, err)
 	}

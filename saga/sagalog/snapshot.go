@@ -13,11 +13,8 @@ import (
 // unfinished ones, with their nested sagas and all definitions. It only reads, and does not join cfg.Node.
 // Do not call Recover on the copy: it would run the sagas' steps a second time.
 func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
-	if err := cfg.applyDefaults(); err != nil {
-		return nil, err
-	}
-	s, m := &SQL{cfg: cfg, limits: unlimited}, NewMemory()
-	err := s.probe(ctx)
+	m := NewMemory()
+	s, err := openReader(ctx, cfg)
 	if err == nil && len(ids) == 0 {
 		ids, err = s.Unfinished(ctx)
 	}
@@ -27,7 +24,7 @@ func Snapshot(ctx context.Context, cfg Config, ids ...string) (*Memory, error) {
 	if err != nil {
 		return nil, err
 	}
-	ids, err = scanStrings(cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_def ORDER BY gmt_create")))
+	ids, err = s.column(ctx, "SELECT id FROM {p}state_machine_def ORDER BY gmt_create")
 	if err != nil {
 		return nil, fmt.Errorf("saga log: definitions: %w", err)
 	}
@@ -69,9 +66,9 @@ func (s *SQL) copyTo(ctx context.Context, m *Memory, ids []string) (nested []str
 
 // Unfinished lists the instances of all nodes that are running, in doubt or partly undone, except nested ones.
 func (s *SQL) Unfinished(ctx context.Context) ([]string, error) {
-	ids, err := scanStrings(s.cfg.DB.QueryContext(ctx, s.q("SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
-		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id"),
-		true, string(machine.Succeeded), string(machine.Unknown)))
+	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE parent_id IS NULL "+
+		"AND (is_running = ? OR compensation_status <> ? OR compensation_status IS NULL AND status = ?) ORDER BY id",
+		true, string(machine.Succeeded), string(machine.Unknown))
 	if err != nil {
 		return nil, fmt.Errorf("saga log: unfinished instances: %w", err)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"database/sql"
-	"database/sql/driver"
 	"encoding/binary"
 	"encoding/hex"
 	"errors"
@@ -17,7 +16,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/placeholder"
-	"github.com/qiao-tx/qiao/internal/sqlctx"
 )
 
 // Config says where a SQL store is and who uses it.
@@ -91,44 +89,68 @@ type SQL struct {
 	cfg     Config
 	dialect dialect
 	limits  limits
+	session session
 	epoch   atomic.Int64
 	// unconfirmedLeases are the values of alive_until from commits of beginEpoch whose outcome is unknown.
 	unconfirmedLeases []int64
 	entries           chan *entry
-	// pending: the database may still be at work on a commit that it did not answer for.
-	pending atomic.Bool
+	// reading and retrying are semaphores: for the queries of readers, and for writes that have met a lock.
+	reading, retrying chan struct{}
+	// doubts counts the writes that have returned with an unknown outcome, and settled those of them that the database
+	// has certainly ended.
+	doubts, settled atomic.Int64
 	// canRun is that of AdoptOnly.
 	canRun atomic.Pointer[func(context.Context, string) bool]
 	// refused is that of AdoptExcept.
 	refused atomic.Pointer[func(string) bool]
+	closed  <-chan struct{}
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
-	closing chan struct{}
-	once    sync.Once
+}
+
+// maxReads bounds the concurrent queries, so that a recovery does not exhaust the database's connections when the pool
+// has no limit.
+const maxReads = 8
+
+// openReader returns a store that can only read, and needs no Close.
+func openReader(ctx context.Context, cfg Config) (*SQL, error) {
+	if err := cfg.applyDefaults(); err != nil {
+		return nil, err
+	}
+	s := &SQL{cfg: cfg, limits: unlimited, reading: make(chan struct{}, maxReads)}
+	return s, s.probe(ctx)
 }
 
 // OpenSQL opens the log and takes the lease of cfg.Node. That fences off any older process with the same name.
 func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
-	if err := cfg.applyDefaults(); err != nil {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
 		return nil, err
 	}
-	s := &SQL{cfg: cfg, entries: make(chan *entry, 4096), closing: make(chan struct{})}
-	if err := s.probe(ctx); err != nil {
-		return nil, err
-	}
-	var err error
 	if s.limits, err = s.readLimits(ctx); err != nil {
 		return nil, err
 	}
+	s.session = s.chooseSession(ctx)
 	if err := s.join(ctx); err != nil {
-		return nil, fmt.Errorf("saga log: node %s: %w", cfg.Node, err)
+		return nil, fmt.Errorf("saga log: node %s: %w", s.cfg.Node, err)
 	}
-	work, stop := context.WithCancel(context.WithoutCancel(ctx))
+	s.entries = make(chan *entry, 4096)
+	s.retrying = make(chan struct{}, 1)
+	life, stop := context.WithCancel(context.WithoutCancel(ctx))
+	s.closed = life.Done()
 	s.stop = stop
-	s.stopped.Add(2)
-	go func() { defer s.stopped.Done(); s.writeLoop(work) }()
-	go func() { defer s.stopped.Done(); s.renewLease(work) }()
+	s.stopped.Go(func() { s.writeLoop(life) })
+	s.stopped.Go(func() { s.renewLease(life) })
 	return s, nil
+}
+
+func (s *SQL) isClosed() bool {
+	select {
+	case <-s.closed:
+		return true
+	default:
+		return false
+	}
 }
 
 // Location implements Local.
@@ -136,7 +158,7 @@ func (s *SQL) Location() *time.Location { return s.cfg.Location }
 
 // Close implements Store. It waits a second at most for a database that does not answer.
 func (s *SQL) Close() error {
-	s.once.Do(func() { close(s.closing); s.stop() })
+	s.stop()
 	done := make(chan struct{})
 	go func() { defer close(done); s.stopped.Wait() }()
 	select {
@@ -175,60 +197,6 @@ func (s *SQL) q(statement string) string {
 }
 
 const timeLayout = "2006-01-02 15:04:05.000"
-
-// begin opens a transaction that will write.
-func (s *SQL) begin() string {
-	switch s.dialect {
-	case sqlite:
-		return "BEGIN IMMEDIATE"
-	case mysql:
-		return "START TRANSACTION"
-	}
-	return "BEGIN"
-}
-
-// inTx runs f in a transaction on a connection of its own.
-func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
-	c, err := s.cfg.DB.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer func() { _ = c.Close() }()
-	err = s.onConn(ctx, c, f)
-	if err != nil {
-		discard(c)
-	}
-	return err
-}
-
-// onConn runs f in a transaction. After an error the connection may still be inside
-// of it: the caller discards it.
-func (s *SQL) onConn(ctx context.Context, c *sql.Conn, f func(context.Context, *sql.Conn) error) error {
-	if _, err := c.ExecContext(ctx, s.begin()); err != nil {
-		return err
-	}
-	if err := f(sqlctx.Bookkeeping(ctx), c); err != nil {
-		_, undone := c.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
-		return errors.Join(err, undone)
-	}
-	if _, err := c.ExecContext(ctx, "COMMIT"); err != nil {
-		return fmt.Errorf("%w: %w", ErrUnanswered, err)
-	}
-	return nil
-}
-
-// discard keeps a connection that may be inside a transaction out of the pool.
-func discard(c *sql.Conn) {
-	_ = c.Raw(func(any) error { return driver.ErrBadConn })
-}
-
-// forUpdate is what makes a SELECT wait for others that write the row.
-func (s *SQL) forUpdate() string {
-	if s.dialect == sqlite { // has one writer only
-		return ""
-	}
-	return " FOR UPDATE"
-}
 
 // NewID returns an id that sorts after those made before, in 26 characters: it
 // suits seata_state_inst.id, whose rows are read in the order of their ids where

@@ -21,8 +21,16 @@ var (
 	ErrUnreadable = errors.New("the log has a value that cannot be read")
 	// ErrTaken: another engine has taken the instance over since it was read.
 	ErrTaken = errors.New("another engine has taken the instance over")
-	// ErrUnanswered: the connection broke during the commit, so its outcome is unknown.
+	// ErrUnanswered: the connection broke or the context ended during the commit, so its outcome is unknown.
 	ErrUnanswered = errors.New("whether it was written is unknown")
+	// ErrNotWritten: the context ended before the write began.
+	ErrNotWritten = errors.New("nothing was written")
+	// ErrUndoRequested: the log has a request to undo the saga, which therefore starts no further step.
+	ErrUndoRequested = errors.New("a request to undo the saga is stored")
+	// ErrNodeLocked: a silent node has an open transaction, which prevents the takeover of its sagas.
+	ErrNodeLocked = errors.New("a silent node has an open transaction; end its process or its database session")
+	// ErrClosed: the store is closed.
+	ErrClosed = errors.New("the saga log is closed")
 	// ErrFenced: another process has taken over this one's sagas, and its writes are refused. An engine that was
 	// considered dead rejoins by itself; one whose node name was taken must be restarted.
 	ErrFenced = errors.New("another process runs under this node's name, or has taken over from it")
@@ -46,9 +54,9 @@ const (
 
 // Store is where an engine keeps its log. All methods may be called concurrently.
 type Store interface {
-	// Write makes a Batch durable, all of it or nothing. With ErrExists, ErrValue, ErrTaken and ErrFenced nothing was
-	// written. After any other error it may have been; check with Load. With ErrUnanswered the engine looks there even
-	// if the Batch was an instance's first.
+	// Write makes a Batch durable, all of it or nothing. With ErrExists, ErrValue, ErrTaken, ErrFenced, ErrUndoRequested
+	// and ErrNotWritten nothing was written. After any other error it may have been; check with Load. With ErrUnanswered
+	// the engine looks there even if the Batch was an instance's first.
 	Write(ctx context.Context, b *machine.Batch) error
 	// Load reads an instance.
 	Load(ctx context.Context, id string) (*machine.Log, error)
@@ -64,6 +72,7 @@ type Store interface {
 	// stopped, without those inside others.
 	Interrupted(ctx context.Context) ([]*machine.Log, error)
 	// Adopt takes over what nodes that have died were running, and returns it. It may wait for a node's heartbeat.
+	// With ErrNodeLocked it returns what the other nodes were running.
 	Adopt(ctx context.Context) ([]*machine.Log, error)
 	// Define stores a definition, unless the newest of its name and tenant has
 	// the same version and content. It returns the one that is in force.
@@ -121,4 +130,21 @@ type SignalReader interface {
 	Instance(ctx context.Context, id string) (*machine.Instance, error)
 	// SignalsNamed is Signals for some names. The signals of one instance and name come oldest first.
 	SignalsNamed(ctx context.Context, ids, names []string) ([]*machine.Row, error)
+}
+
+// NoticeBoard is a Store through which engines leave work for each other. Its Write honours the notices of a Batch.
+type NoticeBoard interface {
+	// Notices lists the notices of some kinds.
+	Notices(ctx context.Context, kinds ...machine.NoticeKind) ([]machine.Notice, error)
+	// RemoveNotices deletes those of the notices that are there.
+	RemoveNotices(ctx context.Context, notices []machine.Notice) error
+	// RequestUndo posts a notice for a running instance, and reports whether it did. It does not if the engine that
+	// runs the instance reads no notices. The error is ErrTaken if the instance was restarted since it was read.
+	RequestUndo(ctx context.Context, i *machine.Instance, request machine.Notice) (bool, error)
+	// AllPostNotices reports whether every node that was alive since a time posts notices. Earlier releases do not.
+	AllPostNotices(ctx context.Context, since time.Time) (bool, error)
+	// Instances reads those of the instances that exist, without their parameters and rows.
+	Instances(ctx context.Context, ids []string) ([]*machine.Instance, error)
+	// Backlog counts the work that waits for an engine.
+	Backlog(ctx context.Context) (Backlog, error)
 }

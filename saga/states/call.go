@@ -302,7 +302,7 @@ func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*m
 
 // inner drives an inner execution within the call of the outer one.
 func (t *runner) inner(ctx context.Context, x *machine.Execution, step machine.Step) (*machine.Execution, error) {
-	in := &runner{Transaction: driver.Transaction{Driver: t.Driver, XID: t.XID, Machine: x.Machine().Name}, e: t.e, x: x, depth: t.depth + 1}
+	in := &runner{Transaction: driver.Transaction{Driver: t.Driver, XID: t.XID, Machine: x.Machine().Name, Root: t.Root}, e: t.e, x: x, depth: t.depth + 1}
 	if t.earlier != nil {
 		in.earlier = t.e.earlierBuild(x, t.earlier)
 	}

@@ -73,7 +73,8 @@ func (t *runner) drive(ctx context.Context, step machine.Step) error {
 	return nil
 }
 
-// commit makes a step durable. If the log does not accept what is new in it, the instance ends instead.
+// commit makes a step durable. If the log does not accept what is new in it, the instance ends instead, or is undone if
+// that was requested.
 func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 	t.assignIDs(ctx, step)
 	err := t.write(ctx, step)
@@ -91,6 +92,20 @@ func (t *runner) commit(ctx context.Context, step *machine.Step) error {
 }
 
 func (t *runner) write(ctx context.Context, step *machine.Step) error {
+	if t.x.Advances(*step) {
+		t.UnlessUndoRequested(&step.Batch)
+	}
+	err := t.writeBatch(ctx, step)
+	if !errors.Is(err, sagalog.ErrUndoRequested) {
+		return err
+	}
+	t.UndoRunning(t.Root, driver.RollbackRequested())
+	*step = t.x.Interrupt(time.Now(), *step, driver.RollbackRequested())
+	t.assignIDs(ctx, step)
+	return t.writeBatch(ctx, step)
+}
+
+func (t *runner) writeBatch(ctx context.Context, step *machine.Step) error {
 	if step.Batch.Finish != nil {
 		ctx = txlabel.Cause.With(ctx, failedStep(t.x.Rows))
 	}

@@ -185,8 +185,11 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	t := e.newRunner(machine.New(p.Program, e.settings(), inst))
 	step := t.x.Begin(time.Now())
 	e.recordFields(inst, p.Machine)
-	t.assignIDs(life, &step)
-	err = e.First(life, &step.Batch, persist)
+	starting, started := driver.WhileStarting(life, ctx)
+	defer started()
+	t.assignIDs(starting, &step)
+	t.AddNotices(&step.Batch, e.Timeout)
+	err = e.First(starting, &step.Batch, persist)
 	if errors.Is(err, sagalog.ErrUnanswered) {
 		t.launch(life, step, err)
 		return nil, fail(fmt.Errorf("saga %s goes on if it has begun: %w", id, err))
@@ -194,7 +197,7 @@ func (e *Engine) Start(ctx context.Context, name string, params map[string]any, 
 	if err != nil {
 		return nil, fail(err)
 	}
-	t.Tell(life, &step.Batch, e.Timeout, t.branch)
+	t.Tell(starting, &step.Batch, e.Timeout, t.branch)
 	return t.launch(life, step, nil), nil
 }
 

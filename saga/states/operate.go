@@ -31,6 +31,16 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 	})
 }
 
+// Undoable reports whether every state that a saga has begun can be undone.
+func (e *Engine) Undoable(log *machine.Log, d sagalog.Definition) (bool, error) {
+	x, err := e.reload(log, d)
+	if err != nil {
+		return false, err
+	}
+	_, irreversible := x.ToCompensate()
+	return irreversible == nil, nil
+}
+
 // ForwardExcept continues after a state that an operator has done by hand, CompensateExcept after one that an operator
 // has undone. The run is named by its id.
 func (e *Engine) ForwardExcept(ctx context.Context, id, run string) (*driver.Saga, error) {

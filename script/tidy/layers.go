@@ -132,7 +132,7 @@ func Packages() []Package {
 		{"script/ddl", false, "runs the scripts that create tables", []string{"internal/sqlctx"}},
 		{"saga/graph", pure, "draws a state machine, and how far an instance has come", []string{"saga/machine"}},
 		{"saga/driver", false, "shared by the saga engines: claims on instances, recovery, retries of log writes, guarded calls, reports to the coordinator",
-			[]string{"saga/sagalog", "rm/action", "internal/txlabel", "internal/callfault"}},
+			[]string{"saga/sagalog", "rm/action", "internal/txlabel", "internal/callfault", "internal/backlog"}},
 		{"saga/states", false, "runs instances of state machines: makes the calls that saga/machine requests",
 			[]string{"saga/driver", "internal/exactjson"}},
 		{"saga/code", false, "runs sagas that are Go functions, as coroutines that take turns; signals",

@@ -1,0 +1,239 @@
+package driver
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backlog"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+const (
+	// PollInterval is how often a node reads the notices for the sagas that it runs.
+	PollInterval = time.Second
+	// reconcileInterval is how often it looks for notices that the node of their saga has not dealt with.
+	reconcileInterval = 5 * time.Second
+	// signalExpiry is how long the notice of a signal stays at least, if no node takes it.
+	signalExpiry = time.Minute
+	// forgetInterval is how often a node checks whether others have finished the sagas that failed on it.
+	forgetInterval = time.Minute
+)
+
+// Engines is what the driver needs of the engines to act on notices.
+type Engines interface {
+	// CanRun reports whether this process has the code of a definition.
+	CanRun(ctx context.Context, definition string) bool
+	// Undo carries out a request to undo a saga that has ended.
+	Undo(ctx context.Context, request machine.Notice) error
+	// Wake makes an instance read its signals, and reports whether it waits for one here.
+	Wake(id string) bool
+}
+
+// WatchNotices acts on the notices in the log until the driver closes, if the store keeps any.
+func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
+	if d.board == nil {
+		return
+	}
+	d.stopObserving = backlog.Observe(d.unowned)
+	own := &ownNotices{d: d, engines: engines, lastRead: time.Now()}
+	d.Every(ctx, PollInterval, own.poll)
+	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now()}
+	d.Every(ctx, reconcileInterval, overdue.reconcile)
+}
+
+// SignalNotice returns the notices for the batch of a signal: one, unless this process runs the saga.
+func (d *Driver) SignalNotice(id string) []machine.Notice {
+	if d.board == nil || d.Life(id) != nil {
+		return nil
+	}
+	return []machine.Notice{{Kind: machine.Signalled, Instance: id, Tag: strconv.FormatUint(rand.Uint64()>>24, 36)}}
+}
+
+// SignalsAreNoticed reports whether every signal since a time has had a notice that this node could read.
+func (d *Driver) SignalsAreNoticed(ctx context.Context, since time.Time) (bool, error) {
+	if d.board == nil || d.noticesMissed.Swap(false) {
+		return false, nil
+	}
+	return d.board.AllPostNotices(ctx, since)
+}
+
+func (d *Driver) isIdle() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.running) == 0
+}
+
+// instances reads instances by their ids.
+func (d *Driver) instances(ctx context.Context, ids []string) (map[string]*machine.Instance, error) {
+	all, err := d.board.Instances(ctx, ids)
+	byID := make(map[string]*machine.Instance, len(all))
+	for _, i := range all {
+		byID[i.ID] = i
+	}
+	return byID, err
+}
+
+// ownNotices passes notices to the sagas that this node runs.
+type ownNotices struct {
+	d        *Driver
+	engines  Engines
+	lastRead time.Time
+}
+
+// poll makes one round, and reports whether the store is still open.
+func (o *ownNotices) poll(ctx context.Context) bool {
+	err := o.d.Poll(ctx, "notices", func() error { return o.read(ctx) })
+	return !errors.Is(err, sagalog.ErrClosed)
+}
+
+func (o *ownNotices) read(ctx context.Context) error {
+	d := o.d
+	var notices []machine.Notice
+	if !d.isIdle() {
+		var err error
+		notices, err = d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled)
+		if err != nil {
+			return err
+		}
+	}
+	if time.Since(o.lastRead) > signalExpiry/2 {
+		d.noticesMissed.Store(true)
+	}
+	o.lastRead = time.Now()
+	var delivered []machine.Notice
+	for _, n := range notices {
+		switch {
+		case n.Kind != machine.Signalled:
+			d.UndoRunning(n.Instance, RollbackRequested())
+		case o.engines.Wake(n.Instance), d.Life(n.Instance) != nil: // a saga reads its signals whenever it begins to wait
+			delivered = append(delivered, n)
+		}
+	}
+	return errors.Join(d.board.RemoveNotices(ctx, delivered), d.removeAcknowledged(ctx))
+}
+
+// overdueNotices acts on the notices that have outlasted a round: their saga has ended, or its node is gone.
+type overdueNotices struct {
+	d       *Driver
+	engines Engines
+	// seen has when each notice of the last round was first read.
+	seen          map[machine.Notice]time.Time
+	lastForgotten time.Time
+}
+
+// reconcile makes one round, and reports whether the store is still open.
+func (o *overdueNotices) reconcile(ctx context.Context) bool {
+	var reports []report
+	err := o.d.Poll(ctx, "overdue notices", func() (err error) {
+		reports, err = o.settle(ctx)
+		if err != nil || time.Since(o.lastForgotten) < forgetInterval {
+			return err
+		}
+		o.lastForgotten = time.Now()
+		return o.d.forgetFinished(ctx)
+	})
+	o.d.resend(ctx, reports)
+	return !errors.Is(err, sagalog.ErrClosed)
+}
+
+// settle removes the notices that are obsolete, begins to undo the ended sagas that have a request, and returns the
+// reports to make.
+func (o *overdueNotices) settle(ctx context.Context) (reports []report, err error) {
+	d := o.d
+	overdue, obsolete, err := o.list(ctx)
+	if err != nil {
+		return nil, err
+	}
+	instances, err := d.instances(ctx, instancesOf(overdue))
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range overdue {
+		switch i := instances[n.Instance]; {
+		case i == nil, i.Live && n.Kind == machine.Unreported: // the next end has its own notice
+			obsolete = append(obsolete, n)
+		case i.Live: // the run meets the request
+		case n.Kind != machine.Unreported:
+			o.undo(ctx, i, n)
+		case o.mayReport(ctx, i):
+			r := reportOf(ctx, i)
+			r.notices = []machine.Notice{n}
+			reports = append(reports, r)
+		}
+	}
+	return reports, d.board.RemoveNotices(ctx, obsolete)
+}
+
+// list reads the notices. Those of signals are never overdue, but expire. Of several ends only the last counts.
+func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.Notice, err error) {
+	d := o.d
+	failing := d.failures.reports.Items(d.Application) // before the read, which then has their notices
+	all, err := d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported)
+	if err != nil {
+		return nil, nil, err
+	}
+	slices.SortFunc(all, func(a, b machine.Notice) int {
+		return cmp.Or(cmp.Compare(a.Instance, b.Instance), cmp.Compare(b.Tag, a.Tag))
+	})
+	now := time.Now()
+	seen := make(map[machine.Notice]time.Time, len(all))
+	unreported := map[string]bool{}
+	for _, n := range all {
+		first, known := o.seen[n]
+		if !known {
+			first = now
+		}
+		seen[n] = first
+		switch {
+		case n.Kind == machine.Signalled && now.Sub(first) > signalExpiry, n.Kind == machine.Unreported && unreported[n.Instance]:
+			obsolete = append(obsolete, n)
+		case known && n.Kind != machine.Signalled:
+			overdue = append(overdue, n)
+		}
+		if n.Kind == machine.Unreported {
+			unreported[n.Instance] = true
+		}
+	}
+	o.seen = seen
+	d.forgetReported(ctx, failing, unreported)
+	return overdue, obsolete, nil
+}
+
+func instancesOf(notices []machine.Notice) (ids []string) {
+	for _, n := range notices {
+		ids = append(ids, n.Instance)
+	}
+	return ids
+}
+
+// mayReport reports whether a saga is of this application: others may share the tables, but not the coordinator.
+func (o *overdueNotices) mayReport(ctx context.Context, i *machine.Instance) bool {
+	d := o.d
+	if d.Coordinator == nil {
+		return false
+	}
+	of, err := d.Definition(ctx, i.MachineID)
+	return err == nil && of.Tenant == d.Tenant && of.App == d.Application || o.engines.CanRun(ctx, i.MachineID)
+}
+
+// undo carries out a request whose saga has ended before its run met it.
+func (o *overdueNotices) undo(ctx context.Context, i *machine.Instance, request machine.Notice) {
+	d := o.d
+	if d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
+		return
+	}
+	d.Background(func() {
+		ctx := context.WithoutCancel(ctx) // the run outlasts the round
+		if err := o.engines.Undo(ctx, request); err != nil && !sqlerr.IsAny(err, ErrFault, ErrRunning, ErrClosed, sagalog.ErrTaken) {
+			d.failures.compensations.Failed(ctx, d.Application, i.ID, "saga: a request to undo could not be carried out; trying again",
+				"saga", i.ID, "business_key", i.BusinessKey, "error", err)
+		}
+	})
+}

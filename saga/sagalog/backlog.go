@@ -1,0 +1,88 @@
+package sagalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// Backlog is the work in a log that waits for an engine. A time is zero if its count is.
+type Backlog struct {
+	// Unowned counts the running sagas of nodes that are silent or have released them. UnownedSince is when the first
+	// of those nodes last held them.
+	Unowned      int
+	UnownedSince time.Time
+	// Unreported counts the ends that the coordinator has not acknowledged, which normally takes a second.
+	// UnreportedSince is the first of them, or of a sample.
+	Unreported      int
+	UnreportedSince time.Time
+	// UndoRequests counts the requests to undo that are not yet carried out.
+	UndoRequests int
+}
+
+// ReadBacklog is SQL.Backlog for tools. It only reads, and does not join cfg.Node.
+func ReadBacklog(ctx context.Context, cfg Config) (Backlog, error) {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
+		return Backlog{}, err
+	}
+	return s.Backlog(ctx)
+}
+
+// Backlog implements NoticeBoard.
+func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
+	b.Unowned, b.UnownedSince, err = s.countUnowned(ctx)
+	if err != nil {
+		return b, fmt.Errorf("saga log: count the sagas of silent nodes: %w", err)
+	}
+	requested, err := s.noticed(ctx, machine.UndoRequested, machine.TimedOut)
+	if err != nil {
+		return b, err
+	}
+	b.UndoRequests = len(requested)
+	unreported, err := s.noticed(ctx, machine.Unreported)
+	if err != nil {
+		return b, err
+	}
+	b.Unreported = len(unreported)
+	sample, err := s.Instances(ctx, unreported[:min(len(unreported), purgeChunk)])
+	for _, i := range sample {
+		if !i.Live && (b.UnreportedSince.IsZero() || i.Ended.Before(b.UnreportedSince)) {
+			b.UnreportedSince = i.Ended
+		}
+	}
+	return b, err
+}
+
+func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err error) {
+	// The epoch of a node that was taken over is the time of that.
+	nodes, err := s.readNodes(ctx, fmt.Sprintf("SELECT node, CASE WHEN alive_until = %d THEN epoch ELSE alive_until END AS alive_until "+
+		"FROM qiao_saga_node WHERE alive_until < ?", takenOver), time.Now().UnixMilli())
+	if err != nil {
+		return 0, since, err
+	}
+	byName := map[string]time.Time{}
+	var names []string
+	for _, n := range nodes {
+		byName[n.node] = time.UnixMilli(n.until)
+		names = append(names, n.node)
+	}
+	for some := range slices.Chunk(names, purgeChunk) {
+		in, args := inList(some)
+		err := s.each(ctx, "SELECT o.node, COUNT(*) AS sagas FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id "+
+			"WHERE o.node IN "+in+" AND i.is_running = ? GROUP BY o.node", append(args, true), func(r *record) error {
+			count += int(r.number("sagas"))
+			if at := byName[r.text("node")]; since.IsZero() || at.Before(since) {
+				since = at
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, time.Time{}, err
+		}
+	}
+	return count, since, nil
+}

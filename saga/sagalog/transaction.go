@@ -1,0 +1,122 @@
+package sagalog
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/sqlctx"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+)
+
+// A process can freeze inside a transaction, and keep its locks. So the database ends a transaction of ours that stays
+// idle, and ours wait only briefly for a lock before they let go of their own.
+const (
+	lockTimeout    = time.Second
+	minIdleTimeout = 5 * time.Second
+)
+
+// idleTimeout is longer than the time between two heartbeats, since MySQL also applies it outside of transactions.
+func (s *SQL) idleTimeout() time.Duration {
+	const longest = 24 * time.Hour // every database accepts it
+	return min(max(s.cfg.Lease/2, minIdleTimeout), longest)
+}
+
+// session has the statements that begin a transaction that will write.
+type session struct {
+	// setup limits the waits of a connection, which must then stay out of the application's pool. It may be empty.
+	setup string
+	begin string
+}
+
+// chooseSession returns the session with time-outs, or the plain one if a proxy or a compatible database refuses those.
+func (s *SQL) chooseSession(ctx context.Context) session {
+	var plain, limited session
+	switch s.dialect {
+	case sqlite:
+		return session{begin: "BEGIN IMMEDIATE"}
+	case mysql:
+		plain.begin = "START TRANSACTION"
+		limited.begin = plain.begin
+		limited.setup = fmt.Sprintf("SET SESSION wait_timeout = %d, innodb_lock_wait_timeout = %d", s.idleTimeout()/time.Second, lockTimeout/time.Second)
+	case postgresql: // LOCAL, because a pooler gives the session to other clients
+		plain.begin = "BEGIN"
+		limited.begin = fmt.Sprintf("BEGIN; SET LOCAL idle_in_transaction_session_timeout = %d; SET LOCAL lock_timeout = %d",
+			s.idleTimeout().Milliseconds(), lockTimeout.Milliseconds())
+	}
+	if limited.run(ctx, s.cfg.DB, func(context.Context, *sql.Conn) error { return nil }) != nil {
+		return plain
+	}
+	return limited
+}
+
+// inTx runs f in a transaction on a connection of its own, and again as long as it meets a lock.
+func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
+	for {
+		if err := s.session.run(ctx, s.cfg.DB, f); !sqlerr.LockTimeout(err) || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// run runs f in a transaction on a connection of its own.
+func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *sql.Conn) error) error {
+	c, err := s.connect(ctx, db)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }()
+	err = s.onConn(ctx, c, f)
+	if err != nil || s.setup != "" {
+		discard(c)
+	}
+	return err
+}
+
+func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
+	c, err := db.Conn(ctx)
+	if err != nil || s.setup == "" {
+		return c, err
+	}
+	if _, err := c.ExecContext(sqlctx.Bookkeeping(ctx), s.setup); err != nil {
+		discard(c)
+		return nil, err
+	}
+	return c, nil
+}
+
+// errNotBegun marks the failure of a transaction's first statement.
+var errNotBegun = errors.New("begin a transaction")
+
+// onConn runs f in a transaction. After an error the connection may still be inside
+// of it: the caller discards it.
+func (s session) onConn(ctx context.Context, c *sql.Conn, f func(context.Context, *sql.Conn) error) error {
+	ctx = sqlctx.Bookkeeping(ctx)
+	if _, err := c.ExecContext(ctx, s.begin); err != nil {
+		return fmt.Errorf("%w: %w", errNotBegun, err)
+	}
+	if err := f(ctx, c); err != nil {
+		_, undone := c.ExecContext(ctx, "ROLLBACK")
+		return errors.Join(err, undone)
+	}
+	if _, err := c.ExecContext(ctx, "COMMIT"); err != nil {
+		return fmt.Errorf("%w: %w", ErrUnanswered, err)
+	}
+	return nil
+}
+
+// discard closes a connection that must not return to the pool.
+func discard(c *sql.Conn) {
+	_ = c.Raw(func(any) error { return driver.ErrBadConn })
+}
+
+// forUpdate is what makes a SELECT wait for others that write the row.
+func (s *SQL) forUpdate() string {
+	if s.dialect == sqlite { // has one writer only
+		return ""
+	}
+	return " FOR UPDATE"
+}

@@ -1,0 +1,215 @@
+package saga_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+func TestAnyReplicaUndoesAWaitingSaga(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.open("a"), f.open("b")
+		id := a.startWaiting()
+		synctest.Wait()
+		began := time.Now()
+		s, err := b.Compensate(t.Context(), id, nil)
+		require.NoError(t, err)
+		assert.Less(t, time.Since(began), 2*time.Second)
+		assert.Equal(t, machine.Succeeded, s.Compensation)
+		assert.Equal(t, []string{"charge", "refund 70"}, f.called())
+		time.Sleep(2 * time.Second)
+		assert.Equal(t, protocol.StatusRollbacked, f.status(id))
+		assert.Zero(t, f.ownerRows())
+	})
+}
+
+func TestASignalAfterARollbackShipsNothing(t *testing.T) {
+	for _, status := range []protocol.GlobalStatus{protocol.StatusRollbacking, protocol.StatusTimeoutRollbacking} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			a, b := f.open("a"), f.open("b")
+			id := a.startWaiting()
+			synctest.Wait()
+			assert.ErrorIs(t, b.rollBack(id, status), saga.ErrUndoRequested)
+			require.NoError(t, a.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{})) // before a has polled
+			synctest.Wait()
+			assert.Equal(t, []string{"charge", "refund 70"}, f.called())
+			assert.Equal(t, protocol.StatusRollbacked, f.status(id))
+		})
+	}
+}
+
+// The call in flight ends first, so that its compensation gets its result and cannot overtake it.
+func TestARollbackDuringACall(t *testing.T) {
+	for engine := range starts {
+		for call, want := range map[string][]string{"charge": {"charge", "refund 70"}, "ship": {"charge", "ship", "recall", "refund 70"}} {
+			for _, node := range []string{"a", "b"} {
+				t.Run(engine+" "+call+" "+node, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						f, returns := newFleet(t), make(chan struct{})
+						f.during = func(name string) error {
+							if name == call {
+								<-returns
+							}
+							return nil
+						}
+						replicas := map[string]*replica{"a": f.open("a"), "b": f.open("b")}
+						id := replicas["a"].start(engine)
+						synctest.Wait()
+						undone := make(chan error)
+						go func() { _, err := replicas[node].Compensate(t.Context(), id, nil); undone <- err }()
+						synctest.Wait()
+						assert.Equal(t, want[:len(want)/2], f.called())
+						close(returns)
+						assert.NoError(t, <-undone)
+						time.Sleep(2 * time.Second)
+						assert.Equal(t, want, f.called())
+						assert.Equal(t, protocol.StatusRollbacked, f.status(id))
+						assert.Zero(t, f.ownerRows())
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestARequestToUndoOutlivesItsReplicas(t *testing.T) {
+	for engine := range starts {
+		synctest.Test(t, func(t *testing.T) {
+			f, returns := newFleet(t), make(chan struct{})
+			defer close(returns)
+			f.during = func(name string) error {
+				if name == "ship" {
+					<-returns
+				}
+				return nil
+			}
+			a, b := f.open("a"), f.open("b")
+			id := a.start(engine)
+			synctest.Wait()
+			a.kill()
+			_, err := b.Compensate(t.Context(), id, nil)
+			assert.ErrorIs(t, err, saga.ErrRunning)
+			assert.ErrorIs(t, err, saga.ErrUndoRequested)
+			b.kill()
+			mustRecover(t, f.open("c").Engine, 1)
+			time.Sleep(2 * time.Second)
+			assert.Equal(t, []string{"charge", "ship", "recall", "refund 70"}, f.called(), engine)
+			assert.Equal(t, protocol.StatusRollbacked, f.status(id), engine)
+			assert.Zero(t, f.ownerRows(), engine)
+		})
+	}
+}
+
+func TestAMachineThatCannotBeUndoneIsNotStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.during = func(string) error { time.Sleep(time.Minute); return nil }
+		a := f.open("a")
+		define(t, a.Engine, strings.Replace(orderMachine, `"CompensateState": "Refund"`, `"IsForUpdate": true`, 1))
+		id := a.start("machine")
+		_, err := a.Compensate(t.Context(), id, nil)
+		assert.ErrorIs(t, err, saga.ErrRunning)
+		assert.NotErrorIs(t, err, saga.ErrUndoRequested)
+		s, err := a.Wait(t.Context(), id)
+		require.NoError(t, err)
+		assert.Equal(t, machine.Succeeded, s.Status)
+	})
+}
+
+// An earlier release reads no requests, so to accept one would be a false promise.
+func TestNoRequestIsAcceptedForAnEarlierRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.open("a"), f.open("b")
+		id := a.startWaiting()
+		synctest.Wait()
+		_, err := f.db.Exec("UPDATE qiao_saga_node SET epoch = epoch + 1 WHERE node = 'a'") // as when that release starts
+		require.NoError(t, err)
+		_, err = b.Compensate(t.Context(), id, nil)
+		assert.ErrorIs(t, err, saga.ErrRunning)
+		assert.NotErrorIs(t, err, saga.ErrUndoRequested)
+	})
+}
+
+// That happens if an earlier release takes a saga over that has a request.
+func TestARequestWhoseSagaHasSucceeded(t *testing.T) {
+	for kind, want := range map[string][]string{"(undo)": {"charge", "ship", "recall", "refund 70"}, "(timeout)": {"charge", "ship"}} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			id := f.open("a").start("code")
+			synctest.Wait()
+			_, err := f.db.Exec("INSERT INTO qiao_saga_owner VALUES (?, ?)", id+"#undo", kind)
+			require.NoError(t, err)
+			time.Sleep(time.Minute)
+			assert.Equal(t, want, f.called())
+			assert.Zero(t, f.ownerRows())
+		})
+	}
+}
+
+func TestATimeOutBeforeTheDeadlineUndoesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.timeout = 30 * 24 * time.Hour
+		a, b := f.open("a"), f.open("b")
+		id := a.startWaiting()
+		synctest.Wait()
+		for _, r := range []*replica{a, b} {
+			assert.ErrorContains(t, r.rollBack(id, protocol.StatusTimeoutRollbackRetrying), "has time until")
+		}
+		require.NoError(t, b.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{}))
+		time.Sleep(2 * time.Second)
+		assert.Equal(t, []string{"charge", "ship"}, f.called())
+		assert.Equal(t, protocol.StatusCommitted, f.status(id))
+	})
+}
+
+func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
+	retries := map[string]func(*replica, string) (*saga.Saga, error){
+		"refund 70": func(r *replica, id string) (*saga.Saga, error) { return r.Compensate(r.f.t.Context(), id, nil) },
+		"ship":      func(r *replica, id string) (*saga.Saga, error) { return r.Forward(r.f.t.Context(), id, nil) },
+	}
+	for _, c := range [][2]string{{"code", "refund 70"}, {"machine", "refund 70"}, {"machine", "ship"}} {
+		engine, failing := c[0], c[1]
+		synctest.Test(t, func(t *testing.T) {
+			f, broken := newFleet(t), errors.New("out of order")
+			f.during = func(name string) error {
+				if name == failing {
+					return broken
+				}
+				return nil
+			}
+			a := f.open("a")
+			id := a.start(engine)
+			synctest.Wait()
+			var rows []int
+			for range 200 {
+				s, err := retries[failing](a, id)
+				require.NoError(t, err)
+				rows = append(rows, len(s.States))
+			}
+			assert.Equal(t, rows[19], rows[199], c)
+			assert.LessOrEqual(t, a.logged.count("\n"), 1, c)
+
+			broken = nil
+			s, err := retries[failing](a, id)
+			require.NoError(t, err)
+			stored, err := a.Get(t.Context(), id)
+			require.NoError(t, err)
+			assert.Len(t, stored.States, rows[199], c)
+			assert.Contains(t, []machine.Status{s.Status, s.Compensation}, machine.Succeeded, c)
+			assert.NotContains(t, []machine.Status{machine.Failed, machine.Unknown}, stored.Compensation, c)
+		})
+	}
+}
