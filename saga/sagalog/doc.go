@@ -6,7 +6,7 @@
 //
 // Three tables are Seata's, with the values that its DbAndReportTcStateLogStore writes, so Java and Go engines can
 // continue each other's state machines. Two more, qiao_saga_node and qiao_saga_owner, hold the leases of the processes,
-// and which of them runs each saga.
+// which of them runs each saga, and the notices that they leave for each other.
 //
 // The package registers the database/sql driver "mysql", unless the program is built with the tag qiao_no_mysql_driver.
 package sagalog

@@ -1,5 +1,9 @@
 # How this release's tests differ on the present code. docs/packages.md explains the keys.
 differences:
+  - package: saga
+    tests: [TestCodeStories/waits, TestOneRunAtATime]
+    output: 'a request to undo the saga is stored|expected: "SU"\s+actual  : "UN"'
+    corrects: Compensate was refused while a saga ran, so one that an operator had rolled back could still succeed
   - package: client/http
     tests: [TestTheHeaderIsWrittenAsSeataDoes]
     output: Qiao-Call

@@ -72,7 +72,7 @@ CREATE TABLE IF NOT EXISTS qiao_saga_node (
     PRIMARY KEY (node)
 );
 
--- The unfinished instances, each with the process that runs it.
+-- The unfinished instances, each with the process that runs it, and notices for those processes.
 CREATE TABLE IF NOT EXISTS qiao_saga_owner (
     machine_inst_id VARCHAR(128) NOT NULL,
     node            VARCHAR(64) NOT NULL,

@@ -73,7 +73,7 @@ CREATE TABLE IF NOT EXISTS qiao_saga_node (
     PRIMARY KEY (node)
 );
 
--- The unfinished instances, each with the process that runs it.
+-- The unfinished instances, each with the process that runs it, and notices for those processes.
 CREATE TABLE IF NOT EXISTS qiao_saga_owner (
     machine_inst_id TEXT NOT NULL,
     node            TEXT NOT NULL,
