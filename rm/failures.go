@@ -3,12 +3,14 @@ package rm
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backlog"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -74,10 +76,10 @@ func (a *attempt) done(ctx context.Context) { a.failures.Done(ctx, a.resource, a
 
 // report logs a failed attempt: in summary if the coordinator retries it, and else in a line of its own.
 func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {
-	message, attributes := "branch "+a.phase+" failed", a.attributes("status", status, "error", err)
+	message, attributes := "branch "+a.phase+" failed", a.attributes("status", status, "error", redact.Error(err))
 	if p, ok := errors.AsType[*panicError](err); ok {
 		message = "resource panicked"
-		attributes = a.attributes("phase", a.phase, "panic", p.value, "stack", string(p.stack))
+		attributes = a.attributes("phase", a.phase, "panic", redact.Text(fmt.Sprint(p.value)), "stack", string(p.stack))
 	}
 	switch {
 	case errors.Is(err, phasetwo.ErrSagaRunning):

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/qiao-tx/qiao/internal/redact"
 )
 
 // prepare runs the BeforeCommit hooks and awaits the work under way. It returns why the transaction cannot commit, or
@@ -84,7 +86,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if failures.Call != nil && failures.Write == nil { // it may have been a read, or one of several attempts
 		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
 			"wait for the call, or set tm.Config.RollbackOnFailedCall",
-			"name", t.name, "xid", t.xid, "business_key", t.key, "error", failures.Call)
+			"name", t.name, "xid", t.xid, "business_key", t.key, "error", redact.Error(failures.Call))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -251,7 +252,7 @@ func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Co
 			m.nestedRules.Do(func() {
 				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+
 					"set tm.Config.NestedIgnoresRules if every error is to roll back",
-					"name", opts.Name, "xid", xid.FromContext(ctx), "error", err)
+					"name", opts.Name, "xid", xid.FromContext(ctx), "error", redact.Error(err))
 			})
 		}
 	}()

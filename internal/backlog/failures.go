@@ -4,11 +4,13 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/redact"
 )
 
 // Summaries follow each other at growing intervals. In each interval, a few items are logged at their first failure.
@@ -60,9 +62,19 @@ func NewFailureLog(kind Kind, log *slog.Logger) *Failures {
 }
 
 // Failed records a failed attempt. It logs the message with args as a warning, as part of a summary, or at debug level.
+// Errors among args are logged without the values of rows.
 func (f *Failures) Failed(ctx context.Context, resource, id, message string, args ...any) {
 	level, summary := f.record(resource, id, time.Now())
-	f.log.Log(ctx, level, message, append(args[:len(args):len(args)], summary...)...)
+	if !f.log.Enabled(ctx, level) {
+		return
+	}
+	args = slices.Concat(args, summary)
+	for i, arg := range args {
+		if err, ok := arg.(error); ok {
+			args[i] = redact.Error(err)
+		}
+	}
+	f.log.Log(ctx, level, message, args...)
 }
 
 func (f *Failures) record(resource, id string, now time.Time) (level slog.Level, summary []any) {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -40,7 +41,7 @@ func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Cou
 			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
 		to.WarnContext(ctx, message,
-			append([]any{"kind", h.Kind, "xid", h.XID, "cause", h.Cause, "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
+			append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
+
+	"github.com/qiao-tx/qiao/internal/redact"
 )
 
 var tracer = otel.Tracer("github.com/qiao-tx/qiao")
@@ -46,7 +48,7 @@ func SetBusinessKey(span trace.Span, key string) {
 // End ends a span; err, which may be nil, is why what it stands for failed.
 func End(span trace.Span, err error) {
 	if err != nil && span.IsRecording() {
-		span.SetStatus(codes.Error, err.Error())
+		span.SetStatus(codes.Error, redact.Text(err.Error()))
 	}
 	span.End()
 }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -158,7 +159,7 @@ func (t *tries) await(ctx context.Context, b rm.Branch) error {
 			"(a service must wait for its tries before it answers): %w", a.err))
 	default: // the program may have seen the error, and have chosen to commit
 		slog.ErrorContext(ctx, "a TCC branch is confirmed although its try failed; return the error of Try, and use the fence",
-			"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", a.err)
+			"action", b.ResourceID, "xid", b.XID, "branch", b.ID, "error", redact.Error(a.err))
 	}
 	return nil
 }

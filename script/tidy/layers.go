@@ -343,6 +343,7 @@ func Packages() []Package {
 		{"internal/rowdiff", pure, "the changed rows of a dirty rollback, and their form in a message", nil},
 		{"internal/phasetwo", false, "marks the context in which a client handles a phase-two request", []string{"internal/exactjson"}},
 		{"internal/backoff", pure, "the delays of exponential back-off; every package may import it", nil},
+		{"internal/redact", pure, "removes the values of rows from errors, for logs and spans; every package may import it", nil},
 		{"internal/clip", pure, "shortens text between characters; every package may import it", nil},
 		{"internal/placeholder", pure, "numbers the placeholders of our SQL for PostgreSQL; every package may import it", nil},
 		{"internal/sleep", false, "a sleep that a context can cancel; every package that is not pure may import it", nil},

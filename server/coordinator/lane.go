@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -256,7 +257,7 @@ func (l *lane) ended(e txn.Ended) {
 		c.parked.add(x, l.businessKey(), e.Evidence)
 		c.parked.markLogged(c.cfg.Clock())
 		c.cfg.Logger.Error("global transaction waits for an operator",
-			"xid", x, "status", e.Status.String(), "reason", txn.Reason(e.Evidence), "see", advice.Show(x),
+			"xid", x, "status", e.Status.String(), "reason", redact.Text(txn.Reason(e.Evidence)), "see", advice.Show(x),
 			"business_key", l.businessKey())
 	}
 	l.settle(e.Status) // last: whoever is told that it has failed asks for what waits for an operator

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -150,7 +151,7 @@ func (c *Coordinator) logParked(now time.Time) {
 		if p.alarm.Ring(now) {
 			x := slices.Min(slices.Collect(maps.Keys(p.xids)))
 			c.cfg.Logger.Error("global transactions wait for an operator", "transactions", len(p.xids), "xid", x,
-				"reason", txn.Reason(p.xids[x].reason), "see", advice.ListStuck, "business_key", p.xids[x].key)
+				"reason", redact.Text(txn.Reason(p.xids[x].reason)), "see", advice.ListStuck, "business_key", p.xids[x].key)
 		}
 	case p.alarm.End():
 		c.cfg.Logger.Info("no global transaction waits for an operator any more")

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/advice"
 	"github.com/qiao-tx/qiao/server/txn"
@@ -173,7 +174,7 @@ func (w *waits) logSummary(now time.Time, old time.Duration, logger *slog.Logger
 		case len(of.xids) > 0:
 			if of.alarm.Ring(now) {
 				logger.Warn("decided transactions wait for a resource manager", "resource", shown, "transactions", len(of.xids),
-					"since", lasts, "xid", of.xid, "client", of.client, "reason", strings.ReplaceAll(of.reason, resource, shown),
+					"since", lasts, "xid", of.xid, "client", of.client, "reason", redact.Text(strings.ReplaceAll(of.reason, resource, shown)),
 					"see", advice.Show(of.xid), "business_key", of.key)
 			}
 		case of.alarm.End():

@@ -1,0 +1,69 @@
+package redact
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// A database's message may be in any language, or come from a trigger. So it is kept only if its code is known to come
+// without values.
+
+// namesOnlyClasses are the SQLSTATE classes of connections, transactions, privileges, names, resources and locks.
+var namesOnlyClasses = []string{"08", "0A", "25", "28", "3D", "3F", "40", "42", "53", "54", "55", "57", "58", "70", "XA"}
+
+// namesOnlyNumbers are MySQL's errors of other classes that quote no value: a full disk or table, too many connections, NOT NULL,
+// a lock wait, a range, a read-only server, no default, a length, foreign keys, a time limit, and CHECK.
+var namesOnlyNumbers = []string{
+	"1021", "1040", "1048", "1114", "1205", "1264", "1290", "1364", "1406", "1451", "1452", "1836", "3024", "3572", "3819", "4025",
+}
+
+var (
+	mysqlStart = regexp.MustCompile(`\bError (\d{4})(?: \((\w\w)\w{3}\))?: `)
+	mysqlKey   = regexp.MustCompile(`'( for key '[\w.]+')(?: \(\w+\))?$`)
+
+	postgresStart = regexp.MustCompile(`\b(?:ERROR|pq): `)
+	// postgresState is how pgx, bun's pgdriver and lib/pq end a message.
+	postgresState = regexp.MustCompile(` \((?:SQLSTATE[ =])?([0-9A-Z]{5})\)`)
+)
+
+func mysqlError(text string) (at int, kept string) {
+	for _, match := range mysqlStart.FindAllStringSubmatchIndex(text, -1) {
+		number, class := text[match[2]:match[3]], ""
+		if match[4] >= 0 {
+			class = text[match[4]:match[5]]
+		}
+		// A syntax error quotes the statement, and SIGNAL may use any class.
+		quotes := number == "1064" || number == "1644"
+		if slices.Contains(namesOnlyNumbers, number) || slices.Contains(namesOnlyClasses, class) && !quotes {
+			continue
+		}
+		if key := mysqlKey.FindStringSubmatch(text[match[1]:]); key != nil {
+			kept = key[1]
+		}
+		return match[1], kept
+	}
+	return -1, ""
+}
+
+func postgresError(text string) (at int, kept string) {
+	at = endOf(postgresStart, text)
+	if at < 0 {
+		return at, ""
+	}
+	states := postgresState.FindAllStringSubmatch(text[at:], -1)
+	if len(states) == 0 { // an older lib/pq, or a text that was shortened. PostgreSQL's own messages quote values.
+		if quote := strings.IndexAny(text[at:], `"'«»„“`); quote >= 0 {
+			return at + quote, ""
+		}
+		return -1, ""
+	}
+	for _, state := range slices.Backward(states) {
+		// The values of a violated constraint are in the error's detail, which the drivers do not print.
+		class := state[1][:2]
+		if state[1] == "42601" || class != "23" && !slices.Contains(namesOnlyClasses, class) {
+			return at, state[0]
+		}
+	}
+	return -1, ""
+}
