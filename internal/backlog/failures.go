@@ -72,6 +72,8 @@ func (f *Failures) Failed(ctx context.Context, resource, id, message string, arg
 	for i, arg := range args {
 		if err, ok := arg.(error); ok {
 			args[i] = redact.Error(err)
+		} else if text, ok := arg.(string); ok && i > 0 && args[i-1] == "error" { // a saga's log stores only the text
+			args[i] = redact.Text(text)
 		}
 	}
 	f.log.Log(ctx, level, message, args...)

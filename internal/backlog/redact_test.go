@@ -14,6 +14,8 @@ import (
 func TestErrorsAreLoggedWithoutValues(t *testing.T) {
 	var logged strings.Builder
 	f := backlog.NewFailureLog(backlog.SagaCompensation, slog.New(slog.NewTextHandler(&logged, nil)))
-	f.Failed(t.Context(), "shop", "1", "not undone", "error", errors.New("Error 1062 (23000): Duplicate entry 'Ann' for key 'name'"))
-	require.Contains(t, logged.String(), `error="Error 1062 (23000): [redacted] for key 'name'"`)
+	const text = "Error 1062 (23000): Duplicate entry 'Ann' for key 'name'"
+	f.Failed(t.Context(), "shop", "1", "not undone", "error", errors.New(text))
+	f.Failed(t.Context(), "shop", "2", "not undone", "error", text)
+	require.Equal(t, 2, strings.Count(logged.String(), `error="Error 1062 (23000): [redacted] for key 'name'"`), logged.String())
 }
