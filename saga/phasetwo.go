@@ -40,7 +40,7 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 	var saga *Saga
 	switch _, result, _ := strings.Cut(b.ApplicationData, "\n"); {
 	case b.ID == protocol.WholeSaga:
-		saga, err = r.e.Forward(ctx, b.XID, nil)
+		saga, err = r.forward(ctx, b.XID, d)
 	case d.Type == sagalog.Code:
 		saga, err = r.e.code.ForwardExcept(ctx, b.XID, strconv.FormatInt(b.ID, 10), result)
 	case result != "":
@@ -63,6 +63,20 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 		return protocol.BranchPhaseOneFailed, nil
 	}
 	return protocol.BranchPhaseTwoCommitFailedRetryable, failureReason(err, saga)
+}
+
+// forward continues a saga, unless its rollback has begun: the coordinator has then missed a report, and learns of it
+// from the answer.
+func (r resource) forward(ctx context.Context, id string, d sagalog.Definition) (saga *Saga, err error) {
+	if d.Type == sagalog.Code {
+		saga, err = r.e.code.Commit(ctx, id)
+	} else {
+		saga, err = r.e.states.Commit(ctx, id)
+	}
+	if err != nil && ctx.Err() != nil && r.e.driver.Life(id) != nil { // it outlasts the request, which is no failure
+		err = fmt.Errorf("%w: %w", ErrRunning, err)
+	}
+	return saga, err
 }
 
 func (r resource) Rollback(ctx context.Context, b rm.Branch) (protocol.BranchStatus, error) {

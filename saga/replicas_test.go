@@ -183,6 +183,11 @@ func (r *replica) rollBack(id string, status protocol.GlobalStatus) error {
 	return err
 }
 
+// commit sends the coordinator's request to continue a saga.
+func (r *replica) commit(ctx context.Context, id string) (protocol.BranchStatus, error) {
+	return r.phaseTwo.Commit(ctx, rm.Branch{XID: id, ID: protocol.WholeSaga})
+}
+
 func (r *replica) Identity() (application, group string) { return "shop", "default" }
 
 func (r *replica) RegisterResource(_ context.Context, resource rm.Resource) error {

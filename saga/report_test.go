@@ -12,6 +12,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
@@ -71,6 +72,26 @@ func TestEndsWithoutANoticeAreReportedFromMemory(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		assert.Equal(t, protocol.StatusCommitted, f.status(s.ID))
 		assert.Equal(t, protocol.StatusFinished, f.status("tc:8091:2"))
+	})
+}
+
+// Otherwise the replica's metrics would count the request as failing.
+func TestACommitThatOutlastsItsRequestIsRunning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.during = func(string) error { return errors.New("out of order") }
+		a := f.open("a")
+		id := a.start("machine")
+		synctest.Wait()
+		f.during = func(string) error { time.Sleep(2 * time.Minute); return nil }
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		status, err := a.commit(ctx, id)
+		assert.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
+		assert.ErrorIs(t, err, saga.ErrRunning)
+		s, err := a.Wait(t.Context(), id)
+		require.NoError(t, err)
+		assert.Equal(t, machine.Succeeded, s.Status)
 	})
 }
 

@@ -175,6 +175,39 @@ func TestATimeOutBeforeTheDeadlineUndoesNothing(t *testing.T) {
 	})
 }
 
+// A coordinator that has not heard of the rollback still requests a commit.
+func TestACommitDoesNotReverseARollback(t *testing.T) {
+	refunds := map[string]struct {
+		err  error
+		want protocol.BranchStatus
+	}{
+		"undone":   {nil, protocol.BranchPhaseTwoRollbacked},
+		"refused":  {&saga.Exception{Class: "Refused", NotSent: true}, protocol.BranchPhaseTwoRollbackFailedRetryable},
+		"in doubt": {errors.New("no answer"), protocol.BranchPhaseTwoRollbackFailedRetryable},
+	}
+	for engine := range starts {
+		for name, refund := range refunds {
+			t.Run(engine+" "+name, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					f := newFleet(t)
+					f.during = func(name string) error {
+						return map[string]error{"ship": errors.New("no van"), "refund 70": refund.err}[name]
+					}
+					a := f.open("a")
+					id := a.start(engine)
+					synctest.Wait()
+					_, err := a.Compensate(t.Context(), id, nil)
+					require.NoError(t, err)
+					before := f.called()
+					status, _ := a.commit(t.Context(), id)
+					assert.Equal(t, refund.want, status)
+					assert.Equal(t, before, f.called())
+				})
+			})
+		}
+	}
+}
+
 func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 	retries := map[string]func(*replica, string) (*saga.Saga, error){
 		"refund 70": func(r *replica, id string) (*saga.Saga, error) { return r.Compensate(r.f.t.Context(), id, nil) },

@@ -190,6 +190,16 @@ func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.forwardBatch(ctx, log, p) }))
 }
 
+// Commit is Forward for a coordinator. It returns a saga that has ended in a rollback as it is.
+func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
+	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
+		if driver.EndedInRollback(log.Instance) {
+			return nil, nil
+		}
+		return e.forwardBatch(ctx, log, p)
+	}))
+}
+
 // forwardBatch is operationBatch for Forward. It fails if the function has acted on the failure of the step to retry;
 // the saga then stays as it is, and can be undone.
 func (e *Engine) forwardBatch(ctx context.Context, log *machine.Log, p *Program) (*machine.Batch, error) {

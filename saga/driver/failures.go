@@ -83,13 +83,14 @@ func (d *Driver) trackCompensation(ctx context.Context, s *Saga) {
 		"saga", s.ID, "business_key", s.BusinessKey, "step", step, "error", why.Message)
 }
 
-// forgetFinished forgets the failed compensations and the refusals of sagas that other nodes have finished.
+// forgetFinished forgets the failed compensations, refusals and stopped runs of sagas that other nodes have finished.
 func (d *Driver) forgetFinished(ctx context.Context) error {
 	d.mu.Lock()
 	refused := slices.Collect(maps.Keys(d.refused))
+	idle := maps.Clone(d.idle)
 	d.mu.Unlock()
 	failed := d.failures.compensations.Items(d.Application)
-	instances, err := d.instances(ctx, slices.Concat(refused, failed))
+	instances, err := d.instances(ctx, slices.Concat(refused, failed, slices.Collect(maps.Keys(idle))))
 	if err != nil {
 		return err
 	}
@@ -101,6 +102,13 @@ func (d *Driver) forgetFinished(ctx context.Context) error {
 	for _, id := range failed {
 		if i := instances[id]; i == nil || !i.Live && !compensationFailed(i.Compensation) {
 			d.failures.compensations.Done(ctx, d.Application, id)
+		}
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for id, held := range idle {
+		if i := instances[id]; (i == nil || !i.Live) && d.idle[id].Equal(held) {
+			delete(d.idle, id)
 		}
 	}
 	return nil

@@ -27,6 +27,11 @@ func MayUndo(kind machine.NoticeKind) Undoable {
 	return Always
 }
 
+// EndedInRollback reports whether a saga has ended after a compensation, successful or not.
+func EndedInRollback(i *machine.Instance) bool {
+	return !i.Live && (i.Compensation == machine.Succeeded || compensationFailed(i.Compensation))
+}
+
 // undoRequest is the notice that asks to undo a saga. Both kinds have one tag, so a saga has one of them at most.
 func undoRequest(id string, kind machine.NoticeKind) machine.Notice {
 	return machine.Notice{Kind: kind, Instance: id, Tag: "undo"}

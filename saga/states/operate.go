@@ -14,11 +14,25 @@ import (
 // Forward continues a saga that has not succeeded. With skip it continues after the state that failed.
 func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, skip bool) (*driver.Saga, error) {
 	return e.operate(ctx, id, params, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
-		if err := e.checkNotCompensating(x.Instance); err != nil {
-			return machine.Step{}, err
-		}
-		return x.Forward(time.Now(), params, skip, e.childCompensation(ctx))
+		return e.forward(ctx, x, params, skip)
 	})
+}
+
+// Commit is Forward for a coordinator. It returns a saga that has ended in a rollback as it is.
+func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
+	return e.operate(ctx, id, nil, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
+		if driver.EndedInRollback(x.Instance) {
+			return machine.Step{}, machine.ErrDone
+		}
+		return e.forward(ctx, x, params, false)
+	})
+}
+
+func (e *Engine) forward(ctx context.Context, x *machine.Execution, params map[string]any, skip bool) (machine.Step, error) {
+	if err := e.checkNotCompensating(x.Instance); err != nil {
+		return machine.Step{}, err
+	}
+	return x.Forward(time.Now(), params, skip, e.childCompensation(ctx))
 }
 
 // Compensate undoes what a saga did, if it may be undone.
