@@ -3,6 +3,7 @@ package saga
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -22,7 +23,7 @@ func (r resource) Inquire(ctx context.Context, id string) (report ext.Report, er
 	case err != nil:
 		return report, err
 	case active || log.Instance.Live:
-		return ext.Report{Busy: true, Awaits: r.awaits(ctx, log)}, nil
+		return ext.Report{Busy: true, Awaits: r.awaits(ctx, log), Advances: advances(log)}, nil
 	case d.Type == sagalog.Code:
 		report, err = r.e.code.Inquire(ctx, log, d)
 	default:
@@ -47,6 +48,14 @@ func (r resource) inquireNested(ctx context.Context, step *machine.Row) (ext.Rep
 		return ext.Report{}, err
 	}
 	return r.Inquire(ctx, ids[0])
+}
+
+// advances reports whether a running saga has got past the place where it was last continued.
+func advances(log *machine.Log) bool {
+	i := log.Instance
+	return i.Live && i.Compensation == "" && slices.ContainsFunc(log.Rows, func(r *machine.Row) bool {
+		return r.Status == machine.Succeeded && r.Ended.After(i.Updated)
+	})
 }
 
 // awaits describes what a running saga waits for, unless it has a call in flight.

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -75,20 +76,27 @@ func TestEndsWithoutANoticeAreReportedFromMemory(t *testing.T) {
 	})
 }
 
-// Otherwise the replica's metrics would count the request as failing.
-func TestACommitThatOutlastsItsRequestIsRunning(t *testing.T) {
+// Otherwise the metrics of the replica and of the coordinator would count it as failing.
+func TestAContinuedSagaThatOutlastsItsRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
 		f.during = func(string) error { return errors.New("out of order") }
 		a := f.open("a")
 		id := a.start("machine")
 		synctest.Wait()
+		time.Sleep(time.Second)
 		f.during = func(string) error { time.Sleep(2 * time.Minute); return nil }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		status, err := a.commit(ctx, id)
 		assert.Equal(t, protocol.BranchPhaseTwoCommitFailedRetryable, status)
 		assert.ErrorIs(t, err, saga.ErrRunning)
+		for _, advances := range []bool{false, true} { // during the step that had failed, and during the next
+			report, err := a.phaseTwo.(ext.Responder).Inquire(t.Context(), id)
+			require.NoError(t, err)
+			assert.Equal(t, ext.Report{Busy: true, Advances: advances}, report)
+			time.Sleep(2 * time.Minute)
+		}
 		s, err := a.Wait(t.Context(), id)
 		require.NoError(t, err)
 		assert.Equal(t, machine.Succeeded, s.Status)

@@ -34,6 +34,8 @@ type Report struct {
 	Failed bool `json:"-"`
 	// A description of the signals and timers for which a saga with no call in flight waits.
 	Awaits string `json:"awaits,omitempty"`
+	// The saga is going forward, and a step has succeeded since it was last continued.
+	Advances bool `json:"advances,omitempty"`
 	// The engine would refuse to continue the saga.
 	NoForward bool `json:"noForward,omitempty"`
 	// The engine would refuse to undo it.

@@ -71,11 +71,12 @@ const (
 	inquiryQueueTime = 5 * time.Second
 )
 
-// checkWaiting asks a saga's application whether the saga only waits, and adds that to its answer.
+// checkWaiting asks a saga's application whether the saga only waits or gets on with its steps, and adds that to its answer.
 func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer) txn.Answer {
 	select {
 	case c.inquiries <- struct{}{}:
-		a.SagaWaits = clients.Inquire(ext.Inquiry{XID: o.XID, Resource: o.ResourceID, Type: o.Type}, o.ClientID).Awaits != ""
+		report := clients.Inquire(ext.Inquiry{XID: o.XID, Resource: o.ResourceID, Type: o.Type}, o.ClientID)
+		a.SagaWaits = report.Awaits != "" || report.Advances
 		<-c.inquiries
 	case <-time.After(inquiryQueueTime):
 	case <-c.closing:

@@ -114,7 +114,7 @@ func TestNodesOfAStoreCountEachFailureOnce(t *testing.T) {
 // engines are resource managers that answer inquiries.
 type engines struct {
 	*managers
-	waits atomic.Bool
+	waits, advances atomic.Bool
 	// delay is how long an answer takes.
 	delay                time.Duration
 	asked, running, peak atomic.Int64
@@ -130,7 +130,7 @@ func (e *engines) Inquire(ext.Inquiry, string) ext.Report {
 	if e.waits.Load() {
 		return ext.Report{Busy: true, Awaits: "the signal paid"}
 	}
-	return ext.Report{}
+	return ext.Report{Busy: true, Advances: e.advances.Load()}
 }
 
 // withEngines replaces the coordinator by one that can inquire.
@@ -187,6 +187,19 @@ func TestResumedSagaThatWaitsDoesNotFail(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestResumedSagaThatAdvancesDoesNotFail(t *testing.T) {
+	inBubble(t, Config{PollEvery: time.Second}, func(t *testing.T, b *bench) {
+		e := b.withEngines(0)
+		b.rms.answerWith(refuse)
+		b.report(b.beginSaga(), protocol.StatusCommitRetrying)
+		time.Sleep(10 * time.Minute)
+		b.requireFailing(1, 10*time.Minute)
+		e.advances.Store(true)
+		time.Sleep(time.Minute)
+		b.requireFailing(0, 0)
+	})
 }
 
 func TestWaitingSagasCostNothing(t *testing.T) {

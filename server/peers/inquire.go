@@ -36,6 +36,7 @@ func (r *Registry) Inquire(q ext.Inquiry, clientID string) ext.Report {
 		// They read one log, so a difference means that the saga has moved in between.
 		all.Busy = all.Busy || one.Busy || one.Error == "" && all.Error == "" && one.Step.Key != all.Step.Key
 		all.Error, all.Awaits = cmp.Or(all.Error, one.Error), cmp.Or(all.Awaits, one.Awaits)
+		all.Advances = all.Advances || one.Advances
 		all.Failed = all.Failed && one.Failed
 		all.NoForward, all.NoUndo = all.NoForward && one.NoForward, all.NoUndo && one.NoUndo
 	}

@@ -91,8 +91,8 @@ type Answer struct {
 	BranchID int64
 	Status   protocol.BranchStatus
 	Reason   string
-	// SagaWaits: the saga has been continued, and waits for a signal or a timer. The request has to be sent again, but
-	// nothing has failed.
+	// SagaWaits: the saga has been continued, and waits for a signal, a timer or a later step. The request has to be sent
+	// again, but nothing has failed.
 	SagaWaits bool
 }
 
