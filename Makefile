@@ -98,9 +98,10 @@ codecs: ## every damage to every captured message, and 200,000 random ones throu
 	go test -count=1 -timeout 2h ./protocol/native ./protocol/pb ./protocol/hessian ./protocol/rpc -run Damaged -every-damage
 	go test -count=1 -timeout 2h -v ./test/javaclient -run CodecsOfJava -codec-messages 200000 $(CODECS)
 
-sim: ## whole clusters with their clients in simulated worlds of crashes, loss and damage; SIM='-seeds 100000' tries more
+sim: ## whole clusters with their clients, and replicas with sagas, in simulated worlds of crashes, loss and damage; SIM='-seeds 100000' tries more
 	go test -count=1 -v -timeout 24h ./server/sim -seeds 10000 $(SIM)
 	go test -count=1 -v -timeout 2h ./storage/quorum -run Simulated -quorum-seeds 5000
+	go test -count=1 -v -timeout 24h ./saga/internal/sim -run TestSeeds -seeds 10000 $(SIM)
 
 mutants: ## mistakes in copies of our own source: each must be caught; MUTANTS='row locks' tries those with these words
 	go run ./script/mutants $(if $(MUTANTS),"$(MUTANTS)")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/exactjson"
+	"github.com/qiao-tx/qiao/saga/internal/pause"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -175,6 +176,7 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 			}
 		}()
 		for more := true; more && Sleep(ctx, interval); {
+			pause.Point(ctx)
 			round, cancel := context.WithTimeout(ctx, maxRound)
 			more = f(round)
 			cancel()

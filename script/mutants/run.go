@@ -158,7 +158,7 @@ var (
 	testLine  = regexp.MustCompile(`(?m)^\s*--- FAIL: (\S+)`)
 	panicLine = regexp.MustCompile(`(?m)^(panic|fatal error): .*`)
 	// replayLine names the one world of the simulator that has to run again.
-	replayLine    = regexp.MustCompile(`replay: go test \./server/sim -run TestSeeds -seed (\d+)`)
+	replayLine    = regexp.MustCompile(`replay: go test \./\S+/sim -run TestSeeds -seed (\d+)`)
 	exhaustedLine = regexp.MustCompile(`(?m)^(panic: test timed out|fatal error: .*(out of|cannot allocate) memory|runtime: failed to create new OS thread).*`)
 )
 

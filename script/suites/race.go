@@ -66,6 +66,7 @@ var sequential = map[string]bool{
 	"datasource/internal/counter": false, // likewise
 	"script/tidy":                 true, "protocol/codectest": true, "protocol/wiretext": true, "server/sim": true,
 	"storage/quorum": true, "storage/journal": true,
+	"saga/internal/sim": true, // its goroutines take turns, and the detector would shuffle them
 }
 
 // divide separates the sequential packages from those for the race detector.

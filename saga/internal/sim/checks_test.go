@@ -1,0 +1,260 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// restless describes something that still has to happen without a timer's help, or returns "".
+func (w *world) restless() string {
+	if w.requests > 0 {
+		return "a call of a user does not return"
+	}
+	for _, o := range w.orders {
+		i := o.root
+		if i == nil {
+			continue
+		}
+		t := w.transaction(o.id)
+		ended := (i.succeeded() || i.undone()) && t.finished
+		ended = ended || o.needsOperator() && (t.finished || isRetriedRollback(t.status))
+		waits := i.live && !o.accepted && !o.rolledBack && time.Now().Before(w.timeUp(o)) && i.waits()
+		if waits && t.status == protocol.StatusCommitRetrying {
+			w.saw("a saga waits after Forward")
+		}
+		if !ended && !waits {
+			return fmt.Sprintf("%s is %v in the log, and %v at the coordinator", o.key, i, t.status)
+		}
+	}
+	return ""
+}
+
+func isRetriedRollback(s protocol.GlobalStatus) bool {
+	return s == protocol.StatusRollbackRetrying || s == protocol.StatusTimeoutRollbackRetrying
+}
+
+// pastPivot reports whether a saga may have done the step that cannot be undone.
+func (o *order) pastPivot() bool {
+	return slices.ContainsFunc(o.root.rows, func(r *row) bool { return r.name == pivot && r.status != machine.Failed })
+}
+
+// needsOperator reports whether a saga was to be undone when that was impossible. Only work by hand ends it.
+func (o *order) needsOperator() bool {
+	return !o.root.live && o.root.compensation == machine.Unknown && o.pastPivot()
+}
+
+// restartedByUser reports whether the application may have changed an outcome that the coordinator had been told.
+func (o *order) restartedByUser() bool { return o.hasSucceeded && o.compensated || o.reopened }
+
+// waits reports whether an instance only waits for timers that are not due and signals that were not sent.
+func (i *instance) waits() bool {
+	open := 0
+	for _, r := range i.rows {
+		if r.status != machine.Running || r.kind == history.Signal {
+			continue
+		}
+		open++
+		switch {
+		case r.nested != nil && r.nested.waits():
+		case r.kind != history.Timer && r.kind != history.Wait, !r.due.IsZero() && !time.Now().Before(r.due):
+			return false
+		case r.kind == history.Wait && !i.order.signal(r.name).acknowledged.IsZero():
+			return false
+		}
+	}
+	return open > 0 && i.live && i.compensation == ""
+}
+
+// timeUp is when a saga has to give up. Once its transaction is to commit, only the engine's own limit applies, which
+// counts from the last restart.
+func (w *world) timeUp(o *order) time.Time {
+	if w.transaction(o.id).status == protocol.StatusCommitRetrying {
+		return o.root.resumed.Add(o.timeout)
+	}
+	return o.deadline
+}
+
+// nextDue returns the next timer or deadline of a running saga, or the zero time.
+func (w *world) nextDue() (next time.Time) {
+	consider := func(t time.Time) {
+		if t.After(time.Now()) && (next.IsZero() || t.Before(next)) {
+			next = t
+		}
+	}
+	for _, i := range w.instances {
+		if !i.live || !i.order.root.live {
+			continue
+		}
+		consider(w.timeUp(i.order))
+		for _, r := range i.rows {
+			if r.status == machine.Running {
+				consider(r.due)
+			}
+		}
+	}
+	return next
+}
+
+// checkAlarms checks, in a world at rest, that the coordinator does not count a saga that only waits as failing.
+func (w *world) checkAlarms() {
+	var failing, excused int
+	quiet := w.runUntil(patience, func() bool {
+		failing = w.coordinator.Stats().Failing
+		excused = 0
+		for _, o := range w.orders {
+			// A coordinator that times out early is one of those that have no such count.
+			if o.root != nil && (o.needsOperator() || w.plan.shortTimeouts && isRetriedRollback(w.transaction(o.id).status)) {
+				excused++
+			}
+		}
+		return failing <= excused
+	})
+	if !quiet {
+		w.fail("false alarm", "the coordinator counts %d transactions as failing, and %d are", failing, excused)
+	}
+}
+
+// checkOutcomes compares the log with the coordinator, its history and the services' books.
+func (w *world) checkOutcomes() {
+	if w.halted {
+		return
+	}
+	w.history.Open()
+	defer w.history.Close()
+	for _, o := range w.orders {
+		if o.root == nil || o.needsOperator() {
+			continue
+		}
+		w.checkBooks(o)
+		status := w.transaction(o.id).status
+		committed := status == protocol.StatusCommitted
+		if committed != o.root.succeeded() && !o.restartedByUser() || committed && !o.hasSucceeded {
+			w.fail("disagreement", "%s is %v in the log, and %v at the coordinator", o.key, o.root, status)
+		}
+		if o.root.succeeded() && (o.rolledBack && !o.reopened || o.accepted) {
+			w.fail("disagreement", "%s has succeeded in spite of its rollback", o.key)
+		}
+		found, err := w.history.Search(context.Background(), operator.HistoryFilter{XID: o.id, Limit: 2})
+		if err != nil || len(found.Items) != 1 || found.Items[0].Status != status.String() || found.Items[0].Key != o.key {
+			w.fail("disagreement", "%s is %v at the coordinator, and its history has %+v (%v)", o.key, status, found.Items, err)
+		}
+	}
+}
+
+// checkBooks checks that the services have done each step of a success once, and have undone all steps of any other saga.
+func (w *world) checkBooks(o *order) {
+	var standing, want []string
+	for _, e := range o.books {
+		if e.done && !e.undone {
+			standing = append(standing, e.step)
+		}
+	}
+	if o.root.succeeded() {
+		want = slices.Sorted(slices.Values(o.steps))
+		w.saw("a success of " + o.kind)
+	} else {
+		w.saw("a rollback of " + o.kind)
+	}
+	slices.Sort(standing)
+	if !slices.Equal(standing, want) {
+		w.fail("books", "%s is %v, and the services have done %v", o.key, o.root, standing)
+	}
+}
+
+// checkLeftovers checks that ended sagas leave nothing behind in the replicas, nor in the log's table of owners.
+func (w *world) checkLeftovers(idle map[string]int) {
+	var left string
+	clean := w.runUntil(patience, func() bool {
+		left = w.leftover(idle)
+		return left == ""
+	})
+	if !clean {
+		w.fail("leftovers", "%s", left)
+	}
+}
+
+func (w *world) leftover(idle map[string]int) string {
+	if owners, err := w.db.run("SELECT * FROM qiao_saga_owner", nil); err != nil || len(owners.rows) > 0 {
+		return fmt.Sprintf("the table of owners has %v (%v)", owners, err)
+	}
+	now := goroutines()
+	for _, function := range slices.Sorted(maps.Keys(now)) {
+		if now[function] > 2*idle[function] { // a replica starts its loop for failed reports when it needs one
+			return fmt.Sprintf("%d goroutines of %s, and %d at the start", now[function], function, idle[function])
+		}
+	}
+	for _, p := range w.replicas {
+		if found := w.findSaga(reflect.ValueOf(p.engine), false, map[uintptr]bool{}); found != "" {
+			return fmt.Sprintf("%v has engine%s", p, found)
+		}
+	}
+	return ""
+}
+
+// goroutines counts those that run code of the engine, by its outermost function.
+func goroutines() map[string]int {
+	stacks := make([]runtime.StackRecord, 2*runtime.NumGoroutine())
+	n, _ := runtime.GoroutineProfile(stacks)
+	counts := map[string]int{}
+	for _, stack := range stacks[:n] {
+		for _, pc := range slices.Backward(stack.Stack()) {
+			if f := runtime.FuncForPC(pc - 1); strings.Contains(f.Name(), "/qiao/saga") && !strings.Contains(f.Name(), "/sim.") {
+				file, line := f.FileLine(f.Entry())
+				counts[fmt.Sprint(path.Base(file), ":", line)]++
+				break
+			}
+		}
+	}
+	return counts
+}
+
+// findSaga returns the path from v to the id of a saga within a map or slice, or "". It follows only the types of the engine's own packages.
+func (w *world) findSaga(v reflect.Value, listed bool, seen map[uintptr]bool) string {
+	switch v.Kind() {
+	case reflect.String:
+		if i := w.instances[v.String()]; listed && i != nil && !i.order.needsOperator() {
+			return " with " + i.name
+		}
+	case reflect.Pointer:
+		if !seen[v.Pointer()] {
+			seen[v.Pointer()] = true
+			return w.findSaga(v.Elem(), listed, seen)
+		}
+	case reflect.Interface:
+		return w.findSaga(v.Elem(), listed, seen)
+	case reflect.Slice:
+		for _, item := range v.Seq2() {
+			if found := w.findSaga(item, true, seen); found != "" {
+				return found
+			}
+		}
+	case reflect.Map:
+		for key, item := range v.Seq2() {
+			if found := w.findSaga(key, true, seen) + w.findSaga(item, true, seen); found != "" {
+				return found
+			}
+		}
+	case reflect.Struct:
+		if of := v.Type().PkgPath(); !strings.Contains(of, "/qiao/") || strings.HasSuffix(of, "/sim") || strings.HasSuffix(of, "/statelang") {
+			return ""
+		}
+		for field, item := range v.Fields() {
+			if found := w.findSaga(item, listed, seen); found != "" {
+				return "." + field.Name + found
+			}
+		}
+	}
+	return ""
+}

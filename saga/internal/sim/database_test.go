@@ -1,0 +1,252 @@
+package sim
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"modernc.org/sqlite"
+
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// database is SQLite in memory. One connection serves all processes, because a transaction runs within one turn.
+type database struct {
+	conn       driver.Conn
+	statements map[string]driver.Stmt
+}
+
+func openDatabase() (*database, error) {
+	conn, err := new(sqlite.Driver).Open(":memory:")
+	if err != nil {
+		return nil, err
+	}
+	tables, err := sagalog.DDL("sqlite")
+	if err == nil {
+		_, err = conn.(driver.ExecerContext).ExecContext(context.Background(), tables+triggers, nil)
+	}
+	return &database{conn, map[string]driver.Stmt{}}, err
+}
+
+func (d *database) close() error {
+	var errs []error
+	for _, s := range d.statements {
+		errs = append(errs, s.Close())
+	}
+	return errors.Join(append(errs, d.conn.Close())...)
+}
+
+// run executes a statement, and reads all of its result.
+func (d *database) run(text string, args []driver.NamedValue) (*result, error) {
+	s := d.statements[text]
+	if s == nil {
+		var err error
+		if s, err = d.conn.Prepare(text); err != nil {
+			return nil, err
+		}
+		d.statements[text] = s
+	}
+	if !isQuery(text) {
+		r, err := s.(driver.StmtExecContext).ExecContext(context.Background(), args)
+		return &result{Result: r}, err
+	}
+	rows, err := s.(driver.StmtQueryContext).QueryContext(context.Background(), args)
+	if err != nil {
+		return nil, err
+	}
+	r := &result{columns: rows.Columns()}
+	for {
+		row := make([]driver.Value, len(r.columns))
+		if err := rows.Next(row); err == io.EOF {
+			return r, rows.Close()
+		} else if err != nil {
+			return nil, errors.Join(err, rows.Close())
+		}
+		r.rows = append(r.rows, row)
+	}
+}
+
+func isQuery(text string) bool { return strings.HasPrefix(text, "SELECT") }
+
+// result implements driver.Result and driver.Rows.
+type result struct {
+	driver.Result
+	columns []string
+	rows    [][]driver.Value
+}
+
+func (r *result) Columns() []string { return r.columns }
+func (r *result) Close() error      { return nil }
+
+func (r *result) Next(into []driver.Value) error {
+	if len(r.rows) == 0 {
+		return io.EOF
+	}
+	copy(into, r.rows[0])
+	r.rows = r.rows[1:]
+	return nil
+}
+
+var (
+	errLogDown = errors.New("the database refuses connections")
+	errReset   = errors.New("the connection was reset")
+)
+
+// connector implements driver.Connector for a process.
+type connector struct{ p *process }
+
+func (c connector) Connect(context.Context) (driver.Conn, error) { return &connection{p: c.p}, nil }
+func (c connector) Driver() driver.Driver                        { return nil }
+
+// connection injects the faults of the log. A statement outside of a transaction, or a whole transaction, takes a turn.
+type connection struct {
+	p             *process
+	inTransaction bool
+	// wrote: the transaction has changed more than a lease.
+	wrote bool
+}
+
+func (c *connection) run(ctx context.Context, text string, args []driver.NamedValue) (*result, error) {
+	w := c.p.world
+	name := func() string { return "log " + text + describe(args) }
+	if !c.inTransaction {
+		if err := c.reach(ctx, name); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case strings.HasPrefix(text, "BEGIN"):
+		c.inTransaction = true
+		c.wrote = false
+	case text == "ROLLBACK":
+		c.inTransaction = false
+	case text == "COMMIT":
+		return &result{}, c.commit(name)
+	case !isQuery(text) && !strings.Contains(text, " qiao_saga_node "):
+		c.wrote = true
+	}
+	r, err := w.db.run(text, args)
+	if c.inTransaction {
+		return r, err
+	}
+	if !isQuery(text) && text != "ROLLBACK" {
+		w.readChanges(c.p)
+	}
+	return r, errors.Join(err, c.answer(name))
+}
+
+// reach takes a request to the database.
+func (c *connection) reach(ctx context.Context, name func() string) error {
+	p := c.p
+	for p.turn(name) {
+		o := p.world.logOutage.of(p)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case o == nil:
+			return nil
+		case !o.silent:
+			p.logErrors++
+			return errLogDown
+		}
+		p.logErrors++
+		p.await(ctx, o.over)
+	}
+	return errDead
+}
+
+// answer takes a result back. Most answers arrive within their turn, which is cheaper.
+func (c *connection) answer(name func() string) error {
+	p, w := c.p, c.p.world
+	lost := w.faulty(w.plan.lostAnswers)
+	if lost {
+		p.logErrors++
+		w.note(p, "loses an answer of the log")
+	}
+	if (p.dead() || p.frozen || w.chance(0.1)) && !p.turn(name) {
+		return errDead
+	}
+	if lost {
+		return errReset
+	}
+	return nil
+}
+
+func (c *connection) commit(name func() string) error {
+	p, w := c.p, c.p.world
+	c.inTransaction = false
+	if c.wrote && w.faulty(2*w.plan.lostAnswers) {
+		return c.breakAtCommit()
+	}
+	if _, err := w.db.run("COMMIT", nil); err != nil {
+		return err
+	}
+	if c.wrote {
+		w.readChanges(p)
+		w.springTrap(p)
+	}
+	return c.answer(name)
+}
+
+// breakAtCommit ends a transaction in either way, and does not tell which.
+func (c *connection) breakAtCommit() error {
+	p, w := c.p, c.p.world
+	end := pick(w.scheduler, "COMMIT", "ROLLBACK")
+	p.logErrors++
+	w.note(p, "loses its connection to the log at a commit, which ends in %s", end)
+	_, err := w.db.run(end, nil)
+	w.readChanges(p)
+	return errors.Join(errReset, err)
+}
+
+// describe sorts the arguments, as some lists are in the order of a map.
+func describe(args []driver.NamedValue) string {
+	var all []string
+	for _, a := range args {
+		all = append(all, fmt.Sprint(a.Value))
+	}
+	slices.Sort(all)
+	return strings.Join(all, " ")
+}
+
+func (c *connection) ExecContext(ctx context.Context, text string, args []driver.NamedValue) (driver.Result, error) {
+	return c.run(ctx, text, args)
+}
+
+func (c *connection) QueryContext(ctx context.Context, text string, args []driver.NamedValue) (driver.Rows, error) {
+	return c.run(ctx, text, args)
+}
+
+func (c *connection) Prepare(text string) (driver.Stmt, error) {
+	return statement{c: c, text: text}, nil
+}
+
+func (c *connection) Begin() (driver.Tx, error) { return nil, errors.ErrUnsupported }
+
+func (c *connection) Close() (err error) {
+	if c.inTransaction {
+		_, err = c.run(context.Background(), "ROLLBACK", nil)
+	}
+	return err
+}
+
+type statement struct {
+	driver.Stmt // the methods without a context, which database/sql does not call
+	c           *connection
+	text        string
+}
+
+func (s statement) Close() error  { return nil }
+func (s statement) NumInput() int { return -1 }
+
+func (s statement) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
+	return s.c.run(ctx, s.text, args)
+}
+
+func (s statement) QueryContext(ctx context.Context, args []driver.NamedValue) (driver.Rows, error) {
+	return s.c.run(ctx, s.text, args)
+}

@@ -1,0 +1,201 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// fault strikes a replica, or what it depends on.
+type fault func(w *world, p *process)
+
+var faults = []fault{
+	(*world).killReplica, (*world).freeze, (*world).deploy, (*world).cutLog, (*world).cutCoordinator,
+	(*world).freeze, (*world).deploy, (*world).cutCoordinator,
+}
+
+// faulty reports whether a fault of this probability happens now.
+func (w *world) faulty(p float64) bool { return !w.calm && w.chance(p) }
+
+// strike injects a fault now, or sets it as a trap for a moment that matters: just after a write or a call.
+func (w *world) strike() {
+	f := pick(w.scheduler, w.plan.faults...)
+	if w.chance(0.6) {
+		w.trap = f
+	} else if p := w.anyReplica(); p != nil && !w.calm {
+		f(w, p)
+	}
+}
+
+func (w *world) springTrap(p *process) {
+	if f := w.trap; f != nil && p.ready && w.faulty(0.25) {
+		w.trap = nil
+		f(w, p)
+	}
+}
+
+// lasting schedules the end of a fault, which comes at the latest when all faults stop.
+func (w *world) lasting(end func()) {
+	ended := false
+	once := func() {
+		if !ended {
+			ended = true
+			end()
+		}
+	}
+	w.repairs = append(w.repairs, once)
+	w.after(pick(w.scheduler, w.between(time.Second/10, 5*time.Second), w.between(5*time.Second, 25*time.Second), w.between(25*time.Second, 50*time.Second)), once)
+}
+
+// nextNode names the successor of p: as in a StatefulSet, or as in a Deployment.
+func (w *world) nextNode(p *process) string {
+	return pick(w.scheduler, p.node, fmt.Sprintf("%c%d", 'a'+p.slot, len(w.processes)))
+}
+
+func (w *world) killReplica(p *process) {
+	w.note(p, "is killed")
+	w.saw("a kill")
+	p.kill()
+	w.lasting(func() { w.restart(p, w.nextNode(p), "") })
+}
+
+// freeze holds all that a process does outside itself. Sometimes it is replaced meanwhile, and lives on for a moment.
+func (w *world) freeze(p *process) {
+	if p.frozen {
+		return
+	}
+	w.note(p, "freezes")
+	w.saw("a freeze")
+	p.frozen = true
+	p.pauses++
+	replaced := w.chance(0.2)
+	if replaced {
+		p.ready = false
+		p.replaced = true
+		w.after(w.between(0, 3*time.Second), func() { w.restart(p, p.node, "") })
+	}
+	w.lasting(func() {
+		w.note(p, "thaws")
+		p.frozen = false
+		p.resume()
+		if replaced {
+			w.after(w.between(time.Second, 8*time.Second), p.kill)
+		}
+	})
+}
+
+// deploy closes a replica and starts another, whose build may lack some code for a while.
+func (w *world) deploy(p *process) {
+	lacks := pick(w.scheduler, "", "", flows[1], flows[2], w.plan.machines[0].name)
+	w.replace(p, lacks)
+	if lacks != "" {
+		w.lasting(func() { w.completeBuild(p.slot) })
+	}
+}
+
+func (w *world) replace(p *process, lacks string) {
+	grace := pick(w.scheduler, 0, time.Second, 10*time.Second)
+	w.note(p, "closes within %v", grace)
+	w.saw("a deploy")
+	p.ready = false
+	select {
+	case p.closing <- grace:
+	default:
+	}
+	node := w.nextNode(p)
+	var start func()
+	start = func() {
+		if node == p.node && !p.dead() { // two processes must not share a name
+			w.afterLive(time.Second, start)
+			return
+		}
+		w.restart(p, node, lacks)
+	}
+	w.after(w.between(0, 2*time.Second), start)
+}
+
+// completeBuild replaces a replica that lacks code.
+func (w *world) completeBuild(slot int) {
+	if p := w.replicas[slot]; p.lacks != "" && p.ready && !p.dead() {
+		w.replace(p, "")
+	}
+}
+
+// outage makes the log or the coordinator unreachable.
+type outage struct {
+	// only is the one process that is cut off, or nil for all.
+	only *process
+	// silent: requests hang instead of failing.
+	silent bool
+	over   chan struct{}
+}
+
+// of returns the outage if it affects p.
+func (o *outage) of(p *process) *outage {
+	if o == nil || o.only != nil && o.only != p {
+		return nil
+	}
+	return o
+}
+
+func (o *outage) String() string {
+	if o.only != nil {
+		return "for " + o.only.name
+	}
+	return "for all"
+}
+
+func (w *world) cutLog(p *process) {
+	if w.logOutage != nil {
+		return
+	}
+	o := &outage{only: pick(w.scheduler, p, nil), silent: w.chance(0.4), over: make(chan struct{})}
+	w.logOutage = o
+	w.note("log", "is down %v, silent %v", o, o.silent)
+	w.saw("an outage of the log")
+	w.lasting(func() {
+		w.note("log", "is back")
+		w.logOutage = nil
+		close(o.over)
+	})
+}
+
+func (w *world) cutCoordinator(p *process) {
+	if w.coordinatorOutage != nil {
+		return
+	}
+	o := &outage{only: pick(w.scheduler, p, nil, nil), over: make(chan struct{})}
+	w.coordinatorOutage = o
+	w.note("coordinator", "is down %v", o)
+	w.saw("an outage of the coordinator")
+	if o.only == nil {
+		w.stopCoordinator()
+	}
+	w.lasting(func() {
+		w.note("coordinator", "is back")
+		if o.only == nil {
+			w.startCoordinator()
+		}
+		w.coordinatorOutage = nil
+		close(o.over)
+	})
+}
+
+// stopFaults repairs everything.
+func (w *world) stopFaults() {
+	w.note("world", "the faults stop")
+	w.calm = true
+	w.slowness = 0
+	for _, repair := range w.repairs {
+		repair()
+	}
+}
+
+// anyReplica returns one that serves users, or nil.
+func (w *world) anyReplica() *process {
+	ready := slices.DeleteFunc(slices.Clone(w.replicas[:]), func(p *process) bool { return !p.ready || p.dead() })
+	if len(ready) == 0 {
+		return nil
+	}
+	return pick(w.scheduler, ready...)
+}

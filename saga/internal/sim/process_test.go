@@ -1,0 +1,199 @@
+package sim
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"log/slog"
+	"time"
+
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/internal/pause"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+var errDead = errors.New("the process is dead")
+
+// process is one life of a replica.
+type process struct {
+	world *world
+	// slot is the replica's number, node its name in the log, and name that of this life.
+	slot       int
+	node, name string
+	// lacks is a kind of saga whose code this build does not have.
+	lacks string
+	// life ends with the process. What its goroutines do afterwards has no effect.
+	life context.Context
+	kill context.CancelFunc
+
+	logger    *slog.Logger
+	engine    *saga.Engine
+	resources *rm.Manager
+	flows     map[string]*saga.Flow[script, int]
+	// connected: it gets phase-two requests. ready: it serves its users.
+	connected, ready bool
+	// replaced: another process has been started under its name while it was frozen.
+	replaced bool
+	closing  chan time.Duration
+
+	frozen bool
+	// held are the turns that wait for the end of a freeze or a leap.
+	held []func()
+	// pauses and logErrors count its freezes and leaps, and the faults of the log that it has met.
+	pauses, logErrors int
+}
+
+func (p *process) String() string { return p.name }
+
+func (p *process) dead() bool { return p.life.Err() != nil }
+
+// turn blocks until the scheduler gives the caller the turn. It returns false if the process has died.
+func (p *process) turn(name func() string) bool {
+	if p.dead() {
+		return false
+	}
+	granted := make(chan struct{})
+	var grant func()
+	grant = func() {
+		if p.frozen || p.world.leaping.Load() {
+			p.held = append(p.held, grant)
+			return
+		}
+		close(granted)
+	}
+	p.world.post(func() string { return p.name + name() }, grant)
+	select {
+	case <-granted:
+	case <-p.life.Done():
+	}
+	return !p.dead()
+}
+
+// holdPoll stops a poll during a leap, even one that has nothing to read.
+func (p *process) holdPoll() {
+	if p.world.leaping.Load() {
+		p.turn(named("poll"))
+	}
+}
+
+func named(name string) func() string { return func() string { return name } }
+
+// resume schedules the turns that were held.
+func (p *process) resume() {
+	for _, grant := range p.held {
+		p.world.after(p.world.latency(), grant)
+	}
+	p.held = nil
+}
+
+// await gives up the turn until something has happened, ctx has ended or the process has died.
+func (p *process) await(ctx context.Context, happened <-chan struct{}) {
+	select {
+	case <-happened:
+	case <-ctx.Done():
+	case <-p.life.Done():
+	}
+}
+
+// sleep is await for a time.
+func (p *process) sleep(ctx context.Context, d time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, d)
+	defer cancel()
+	p.await(ctx, nil)
+}
+
+// spawn starts a process in a slot.
+func (w *world) spawn(slot int, node, lacks string) *process {
+	p := &process{world: w, slot: slot, node: node, lacks: lacks, closing: make(chan time.Duration, 1)}
+	p.name = fmt.Sprintf("%s.%d", node, len(w.processes))
+	p.life, p.kill = context.WithCancel(pause.With(context.Background(), p.holdPoll))
+	p.logger = slog.New(&logLines{p: p})
+	p.resources = rm.NewManager(p.logger)
+	w.processes = append(w.processes, p)
+	w.replicas[slot] = p
+	if lacks == "" {
+		w.note(p, "starts")
+	} else {
+		w.note(p, "starts without the code of %s", lacks)
+	}
+	go p.main()
+	return p
+}
+
+// main is the application. If it cannot start it exits, and is started again.
+func (p *process) main() {
+	w := p.world
+	db := sql.OpenDB(connector{p})
+	defer func() { _ = db.Close() }()
+	err := p.serve(db)
+	if !p.turn(named("exit")) {
+		return
+	}
+	w.note(p, "exits: %s", brief(err))
+	p.kill()
+	if err != nil {
+		w.after(w.between(time.Second, 5*time.Second), func() { w.restart(p, p.node, p.lacks) })
+	}
+}
+
+func (p *process) serve(db *sql.DB) error {
+	w, ctx := p.world, p.life
+	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: p.node, Location: time.UTC})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = store.Close() }()
+	p.engine, err = saga.Open(ctx, saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger,
+		Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches})
+	if err != nil {
+		return err
+	}
+	var grace time.Duration
+	defer func() {
+		closing, cancel := context.WithTimeout(ctx, grace)
+		defer cancel()
+		_ = p.engine.Close(closing) // an error says only that sagas were running
+	}()
+	if err := p.install(ctx); err != nil {
+		return err
+	}
+	recovering, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, _ = p.engine.Recover(recovering) // what it could not resume, it has to try again by itself
+	if !p.turn(named("ready")) {
+		return errDead
+	}
+	p.ready = true
+	select {
+	case grace = <-p.closing:
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// restart starts the successor of a process, unless it has one.
+func (w *world) restart(p *process, node, lacks string) {
+	if w.replicas[p.slot] != p {
+		return
+	}
+	if w.calm {
+		lacks = ""
+	}
+	w.spawn(p.slot, node, lacks)
+}
+
+// brief is an error without the ids in its text.
+func brief(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	for _, known := range []error{saga.ErrUndoRequested, saga.ErrFault, saga.ErrRunning, saga.ErrClosed, saga.ErrEnded, saga.ErrNotRegistered, saga.ErrNoService, sagalog.ErrExists,
+		sagalog.ErrUnanswered, sagalog.ErrFenced, sagalog.ErrTaken, errLogDown, errReset, rm.ErrUnavailable, context.DeadlineExceeded} {
+		if errors.Is(err, known) {
+			return known.Error()
+		}
+	}
+	return randomID.ReplaceAllString(err.Error(), "…")
+}

@@ -1,0 +1,101 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga"
+)
+
+// entry is what a service knows of an idempotency key.
+type entry struct {
+	key, step    string
+	done, undone bool
+}
+
+var (
+	errRefused = saga.NotDone(&saga.Exception{Class: "Refused", Message: "the service refuses", NotSent: true})
+	errFailed  = errors.New("the service fails")
+)
+
+func (o *order) entry(key, step string) *entry {
+	n := slices.IndexFunc(o.books, func(e *entry) bool { return e.key == key })
+	if n < 0 {
+		n = len(o.books)
+		o.books = append(o.books, &entry{key: key, step: step})
+	}
+	return o.books[n]
+}
+
+// do is every step. It is idempotent, and does nothing after its compensation.
+func (p *process) do(ctx context.Context, key, step string) error {
+	w := p.world
+	call, _ := saga.FromContext(ctx)
+	return p.callService(ctx, key, step, func(o *order) error {
+		id, _ := strings.CutPrefix(call.Key, call.Instance+":")
+		if i := w.instances[call.Instance]; i == nil || i.row(id) == nil {
+			w.fail("unlogged call", "%s calls %s, which is not in the log", key, step)
+		}
+		e := o.entry(call.Key, step)
+		fails := w.faulty(o.stepFailures)
+		if e.undone || fails && !e.done && w.chance(0.5) {
+			o.failed = true
+			return errRefused
+		}
+		e.done = e.done || !fails || w.chance(0.5)
+		if fails {
+			o.failed = true
+			return errFailed
+		}
+		return nil
+	})
+}
+
+// undo is every compensation.
+func (p *process) undo(ctx context.Context, key, step string) error {
+	w := p.world
+	call, _ := saga.FromContext(ctx)
+	return p.callService(ctx, key, "undo "+step, func(o *order) error {
+		w.checkCause(o)
+		if w.faulty(o.undoFailures) {
+			return errFailed
+		}
+		o.entry(call.Compensates, step).undone = true
+		return nil
+	})
+}
+
+// callService takes a call to a service, and its answer back. A caller that gives up does not learn what was done.
+func (p *process) callService(ctx context.Context, key, what string, serve func(*order) error) error {
+	w, name := p.world, named("call "+key+what)
+	if !p.turn(name) {
+		return errDead
+	}
+	o := w.order(key)
+	err := ctx.Err()
+	if err == nil {
+		err = serve(o)
+	}
+	w.note(p, "calls %s of %s: %s", what, key, brief(err))
+	waiting, takes := ctx, w.between(time.Millisecond, 300*time.Millisecond)
+	if w.faulty(o.slowCalls) {
+		takes = w.between(time.Second, 12*time.Second)
+	}
+	if w.chance(0.2) {
+		waiting = context.WithoutCancel(ctx)
+	}
+	w.springTrap(p)
+	p.sleep(waiting, takes)
+	if !p.turn(name) {
+		return errDead
+	}
+	// Only InvokeTimeout is a failure of the step. A call that the engine has cancelled must not count as one.
+	o.failed = o.failed || errors.Is(ctx.Err(), context.DeadlineExceeded)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return err
+}

@@ -1,0 +1,118 @@
+package sim
+
+import (
+	"cmp"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"runtime/pprof"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+var (
+	seeds     = flag.Uint64("seeds", 0, "how many worlds to simulate, instead of a sample")
+	first     = flag.Uint64("first", 1, "the first of these seeds")
+	seed      = flag.Uint64("seed", 0, "simulate only this world, and with -v print its transcript")
+	keepGoing = flag.Bool("keep-going", false, "go on after a seed has failed")
+)
+
+func TestMain(m *testing.M) {
+	// Goroutines that wake each other then run in the same order every time, unless a collection interrupts them.
+	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(1 << 30)
+	primeHistory()
+	os.Exit(m.Run())
+}
+
+// run simulates one world.
+func run(t *testing.T, seed uint64) (result *transcript) {
+	runtime.GC()
+	watchdog := time.AfterFunc(time.Minute, func() {
+		_ = pprof.Lookup("goroutine").WriteTo(os.Stderr, 1)
+		panic(fmt.Sprintf("seed %d hangs: does a loop tick through a leap, or a goroutine wait for a mutex whose holder waits for its turn?", seed))
+	})
+	defer watchdog.Stop()
+	defer func() {
+		if v := recover(); v != nil {
+			panic(fmt.Sprintf("seed %d: %v", seed, v))
+		}
+	}()
+	synctest.Test(t, func(*testing.T) { result = simulate(seed) })
+	return result
+}
+
+// situations have to occur in a sample of sampleSize seeds, or the invariants would hold for lack of trouble.
+var situations = []string{
+	"a kill", "a freeze", "a deploy", "an outage of the log", "an outage of the coordinator", "a signal is delivered", "a timer fires",
+	"a saga changes its node", "a running saga's rollback is accepted", "a saga times out after more than a month",
+	"the coordinator times out early", "a compensation reuses its row", "a saga waits after Forward",
+	"a success of loan", "a rollback of loan", "a success of trip", "a rollback of trip", "a success of basket", "a rollback of basket",
+}
+
+const sampleSize = 100
+
+func seedCount() uint64 {
+	if testenv.Integrating() {
+		return cmp.Or(*seeds, sampleSize)
+	}
+	return cmp.Or(*seeds, sampleSize/10)
+}
+
+func TestSeeds(t *testing.T) {
+	if *seed != 0 {
+		result := run(t, *seed)
+		if testing.Verbose() {
+			fmt.Print(result)
+		}
+		requireNoViolation(t, *seed, result)
+		return
+	}
+	seen := map[string]int{}
+	var months float64
+	for seed := *first; seed < *first+seedCount(); seed++ {
+		result := run(t, seed)
+		requireNoViolation(t, seed, result)
+		for situation, n := range result.seen {
+			seen[situation] += n
+		}
+		months += float64(result.length()) / float64(month)
+	}
+	t.Logf("%d seeds, %.0f months", seedCount(), months)
+	for _, situation := range slices.Sorted(maps.Keys(seen)) {
+		t.Logf("%7d × %s", seen[situation], situation)
+	}
+	for _, situation := range situations {
+		if seen[situation] == 0 && seedCount() >= sampleSize {
+			t.Errorf("it never happened: %s", situation)
+		}
+	}
+}
+
+func requireNoViolation(t *testing.T, seed uint64, result *transcript) {
+	t.Helper()
+	if result.invariant == "" {
+		return
+	}
+	t.Errorf("seed %d: %s\nat %s: %[2]s: %[4]s\nreplay: go test ./saga/internal/sim -run TestSeeds -seed %[1]d -v",
+		seed, result.invariant, span(result.length()), result.violation)
+	if !*keepGoing {
+		t.FailNow()
+	}
+}
+
+func TestASeedRepeats(t *testing.T) {
+	for seed := *first; seed < *first+cmp.Or(*seeds, 5); seed++ {
+		require.Equal(t, run(t, seed).trace(), run(t, seed).trace(), "seed %d", seed)
+	}
+}

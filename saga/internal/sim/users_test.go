@@ -1,0 +1,163 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// lateReturn is how long after the end of its context a call may return. It allows for the simulator's latencies.
+const lateReturn = 2 * time.Second
+
+// request calls the engine of any replica. then gets the turn and the call's error, unless the process dies first.
+func (w *world) request(o *order, what string, call func(context.Context, *process) error, then func(error)) {
+	p := w.anyReplica()
+	if p == nil {
+		then(errNobody)
+		return
+	}
+	timeout := pick(w.scheduler, 2*time.Second, 10*time.Second)
+	w.requests++
+	go func() {
+		name := named(what + o.key)
+		err := errDead
+		if p.turn(name) {
+			w.note(p, "%s %s", what, o.key)
+			err = p.timed(what, timeout, call)
+		}
+		w.post(name, func() {
+			w.requests--
+			w.note(p, "%s %s returns: %s", what, o.key, brief(err))
+			then(err)
+		})
+	}()
+}
+
+// timed makes a call that has to return when its context ends.
+func (p *process) timed(what string, timeout time.Duration, call func(context.Context, *process) error) error {
+	ctx, cancel := context.WithTimeout(p.life, timeout)
+	defer cancel()
+	began, pauses := time.Now(), p.pauses
+	err := call(ctx, p)
+	if !p.turn(named(what)) {
+		return errDead
+	}
+	if took := time.Since(began); took > timeout+lateReturn && p.pauses == pauses {
+		p.world.fail("late return", "%s takes %v with a context of %v", what, took, timeout)
+	}
+	return err
+}
+
+// start starts a saga, and tries again with its business key.
+func (w *world) start(o *order, attempts int) {
+	if w.calm {
+		return
+	}
+	w.request(o, "Start", func(ctx context.Context, p *process) (err error) {
+		options := saga.StartOptions{BusinessKey: o.key}
+		switch {
+		case o.kind == p.lacks:
+			err = saga.ErrNotRegistered
+		case o.script != nil:
+			_, err = p.flows[o.kind].Start(ctx, p.engine, *o.script, options)
+		default:
+			_, err = p.engine.StartAsync(ctx, o.kind, map[string]any{"key": o.key, "items": items}, options)
+		}
+		return err
+	}, func(err error) {
+		begun := err == nil || errors.Is(err, sagalog.ErrExists)
+		if begun && o.root == nil {
+			w.fail("lost start", "%s has started, and is not in the log", o.key)
+		}
+		if attempts > 1 && (!begun || w.chance(0.1)) {
+			w.afterLive(w.between(0, 3*time.Second), func() { w.start(o, attempts-1) })
+		}
+	})
+}
+
+// send sends a signal, which may have been sent before.
+func (w *world) send(o *order, s *signal) {
+	if o.root == nil || s.withheld {
+		return
+	}
+	id := o.id
+	w.request(o, "Signal "+s.name+" to", func(ctx context.Context, p *process) error {
+		return p.engine.Signal(ctx, id, s.name, "paid", saga.SignalOptions{Key: s.name})
+	}, func(err error) {
+		if err == nil && s.acknowledged.IsZero() {
+			s.acknowledged = time.Now()
+		}
+	})
+}
+
+// operate does what an operator might, mostly to a saga that has not ended.
+func (w *world) operate() {
+	o := pick(w.scheduler, w.orders...)
+	for n := 0; n < 3 && (o.root == nil || w.transaction(o.id).finished); n++ {
+		o = pick(w.scheduler, w.orders...)
+	}
+	if o.root != nil && !w.calm {
+		pick(w.scheduler, w.rollBack, w.rollBack, w.compensate, w.compensate, w.forward)(o)
+	}
+}
+
+// rollBack is qiao tx rollback.
+func (w *world) rollBack(o *order) {
+	if w.coordinator == nil {
+		return
+	}
+	w.note("operator", "rolls %s back", o.key)
+	o.askedToUndo = true
+	w.coordinator.Act(o.id, operator.Action{Kind: operator.Rollback, Reason: "cancelled"}, "console", func(error) {})
+}
+
+func (w *world) compensate(o *order) {
+	o.askedToUndo = true
+	o.compensated = true
+	id, reversals := o.id, o.reversals
+	w.request(o, "Compensate", func(ctx context.Context, p *process) error {
+		_, err := p.engine.Compensate(ctx, id, nil)
+		return err
+	}, func(err error) {
+		if (err == nil || errors.Is(err, saga.ErrUndoRequested)) && o.reversals == reversals {
+			w.accept(o)
+		}
+	})
+}
+
+func (w *world) forward(o *order) {
+	id := o.id
+	o.forwards++
+	w.request(o, "Forward", func(ctx context.Context, p *process) error {
+		_, err := p.engine.Forward(ctx, id, nil)
+		return err
+	}, func(error) {})
+}
+
+// accept notes that a saga must not go forward any more.
+func (w *world) accept(o *order) {
+	if o.accepted {
+		return
+	}
+	o.accepted = true
+	w.note("world", "the rollback of %s is accepted", o.key)
+	if o.root.live && o.root.compensation == "" {
+		w.saw("a running saga's rollback is accepted")
+	}
+}
+
+// mustAccept is called before p gets a request to roll back. Its result tells afterwards whether p had no excuse to refuse.
+func (p *process) mustAccept(i *instance) func() bool {
+	if i == nil || !p.ready {
+		return func() bool { return false }
+	}
+	o := i.order
+	pauses, logErrors, reversals := p.pauses, p.logErrors, o.reversals
+	return func() bool {
+		return p.ready && p.pauses == pauses && p.logErrors == logErrors && o.reversals == reversals && i.live && !o.pastPivot()
+	}
+}

@@ -1,0 +1,231 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/history"
+	"github.com/qiao-tx/qiao/storage/memory"
+)
+
+// world is one run of the simulation. Only who has the turn uses it.
+type world struct {
+	*scheduler
+	*transcript
+	plan plan
+
+	db        *database
+	instances map[string]*instance
+	orders    []*order
+
+	// coordinator is nil while it is down.
+	coordinator      *coordinator.Coordinator
+	coordinatorStops chan struct{}
+	store            *memory.Store
+	history          *history.History
+	transactions     map[string]*transaction
+
+	processes []*process
+	replicas  [3]*process
+	// requests counts the calls of users that have not returned.
+	requests int
+
+	logOutage, coordinatorOutage *outage
+	trap                         fault
+	repairs                      []func()
+	// calm: the faults have stopped.
+	calm bool
+
+	leaping   atomic.Bool
+	afterLeap []func()
+}
+
+// simulate runs the world of a seed. It must be called in a bubble of synctest.
+func simulate(seed uint64) *transcript {
+	time.Sleep(30 * year) // a bubble begins in 2000, before the epoch of the coordinator's ids
+	w := &world{scheduler: newScheduler(seed), transcript: newTranscript(), store: memory.New(), history: newHistory(),
+		instances: map[string]*instance{}, transactions: map[string]*transaction{}}
+	var err error
+	if w.db, err = openDatabase(); err != nil {
+		w.fail("simulator", "open the database: %v", err)
+		return w.transcript
+	}
+	defer w.close()
+	w.drawPlan()
+	w.startCoordinator()
+	w.pollCoordinator()
+	w.calm = true
+	for slot := range w.replicas {
+		w.spawn(slot, fmt.Sprintf("%c", 'a'+slot), "")
+	}
+	w.runUntil(time.Minute, w.healthy)
+	idle := goroutines()
+	w.calm = false
+	for n := range 1 + w.IntN(3) {
+		if n > 0 {
+			w.leapAhead()
+		}
+		w.episode()
+	}
+	w.stopFaults()
+	w.finish()
+	w.checkOutcomes()
+	w.checkLeftovers(idle)
+	return w.transcript
+}
+
+func (w *world) fail(invariant, format string, args ...any) {
+	w.violate(invariant, fmt.Sprintf(format, args...))
+	w.halted = true
+}
+
+func (w *world) close() {
+	for _, p := range w.processes {
+		p.kill()
+	}
+	w.stopCoordinator()
+	time.Sleep(time.Minute) // for the dead to unwind
+	for _, p := range w.processes {
+		p.resources.Close()
+	}
+	if err := w.db.close(); err != nil {
+		w.fail("simulator", "close the database: %v", err)
+	}
+}
+
+// episode is a stretch of live time with new sagas, signals, faults and operators.
+func (w *world) episode() {
+	length := w.between(5*time.Second, 30*time.Second)
+	soon := func(run func()) { w.after(w.between(0, length), run) }
+	for range 1 + w.IntN(3) {
+		o := w.drawOrder()
+		w.after(w.between(0, length/2), func() { w.start(o, 4) })
+	}
+	for _, o := range w.orders {
+		for _, s := range o.signals {
+			if w.chance(0.4) {
+				soon(func() { w.send(o, s) })
+			}
+		}
+	}
+	for range w.IntN(4) {
+		w.after(w.between(0, length*2/3), w.strike)
+	}
+	for range w.IntN(4) {
+		soon(w.operate)
+	}
+	w.runFor(length)
+	if w.chance(0.7) {
+		w.runUntil(30*time.Second, func() bool { return w.restless() == "" })
+	}
+}
+
+// leapAhead leaps by up to some months. Mostly it stops before something is due, so that the next episode surrounds that.
+func (w *world) leapAhead() {
+	d := w.between(time.Minute, pick(w.scheduler, time.Hour, 3*month, 3*month))
+	if due := w.nextDue(); !due.IsZero() && w.chance(0.8) {
+		d = min(d, time.Until(due)-w.between(0, 10*time.Second))
+	}
+	w.leap(d)
+}
+
+// leap lets time pass while the replicas and the coordinator are frozen. Their timers run, but their polls wait.
+func (w *world) leap(d time.Duration) {
+	if d <= 0 {
+		return
+	}
+	w.note("world", "leaps by %s", span(d))
+	w.leaping.Store(true)
+	for _, p := range w.processes {
+		p.pauses++
+	}
+	w.runFor(d)
+	w.leaping.Store(false)
+	for _, p := range w.processes {
+		p.pauses++
+		p.resume()
+	}
+	for _, run := range w.afterLeap {
+		w.after(w.latency(), run)
+	}
+	w.afterLeap = nil
+}
+
+// afterLive is after for an event that must not happen during a leap.
+func (w *world) afterLive(d time.Duration, run func()) {
+	w.after(d, func() {
+		if w.leaping.Load() {
+			w.afterLeap = append(w.afterLeap, run)
+			return
+		}
+		run()
+	})
+}
+
+// healthy reports whether exactly three complete replicas run.
+func (w *world) healthy() bool {
+	return !slices.ContainsFunc(w.processes, func(p *process) bool {
+		if w.replicas[p.slot] == p {
+			return p.dead() || !p.ready || p.lacks != ""
+		}
+		return !p.dead()
+	})
+}
+
+// patience is the live time within which a world without faults has to come to rest. It covers a call of the
+// coordinator that hangs (30 s), a takeover (20 s), and the coordinator's longest back-off (30 s) twice.
+const patience = 2 * time.Minute
+
+// finish sends the outstanding signals, and leaps from one timer or deadline to the next until all sagas have ended.
+func (w *world) finish() {
+	recovered := w.runUntil(patience, func() bool {
+		for slot := range w.replicas {
+			w.completeBuild(slot)
+		}
+		return w.healthy() && w.requests == 0
+	})
+	if !recovered {
+		w.fail("stuck", "the replicas do not come back")
+	}
+	for !w.halted {
+		rests := w.runUntil(patience, func() bool {
+			w.nudge()
+			return w.restless() == ""
+		})
+		if !rests {
+			w.fail("stuck", "%s", w.restless())
+			return
+		}
+		w.checkAlarms()
+		due := w.nextDue()
+		if due.IsZero() {
+			return
+		}
+		w.leap(time.Until(due) - time.Second)
+		w.runFor(time.Until(due) + time.Millisecond)
+	}
+}
+
+// nudge does what is up to the application: it repeats its signals, and undoes what it has left half done by restarting
+// a saga that the coordinator had seen to its end.
+func (w *world) nudge() {
+	if w.requests > 0 {
+		return
+	}
+	for _, o := range w.orders {
+		switch i := o.root; {
+		case i == nil:
+		case i.live && i.compensation == "":
+			for _, s := range o.signals {
+				if s.acknowledged.IsZero() {
+					w.send(o, s)
+				}
+			}
+		case !i.live && !i.succeeded() && !i.undone() && !o.needsOperator() && o.restartedByUser() && w.transaction(o.id).finished:
+			w.compensate(o)
+		}
+	}
+}
