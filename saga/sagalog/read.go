@@ -209,7 +209,7 @@ func (s *SQL) column(ctx context.Context, query string, args ...any) (all []stri
 	return all, err
 }
 
-// each calls f for the rows of a query.
+// each calls f for the rows of a query. f must not keep the record.
 func (s *SQL) each(ctx context.Context, query string, args []any, f func(r *record) error) error {
 	return s.read(ctx, query, args, func(rows *sql.Rows) error { return s.scanRecords(rows, f) })
 }
@@ -219,12 +219,12 @@ func (s *SQL) scanRecords(rows *sql.Rows, f func(r *record) error) error {
 	if err != nil {
 		return err
 	}
+	r := &record{columns: make(map[string]any, len(names)), location: s.cfg.Location}
+	values, pointers := make([]any, len(names)), make([]any, len(names))
+	for i := range values {
+		pointers[i] = &values[i]
+	}
 	for rows.Next() {
-		r := &record{columns: make(map[string]any, len(names)), location: s.cfg.Location}
-		values, pointers := make([]any, len(names)), make([]any, len(names))
-		for i := range values {
-			pointers[i] = &values[i]
-		}
 		if err := rows.Scan(pointers...); err != nil {
 			return err
 		}
