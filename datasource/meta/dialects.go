@@ -31,7 +31,7 @@ type catalogue struct {
 
 var catalogues = map[schema.Dialect]catalogue{
 	schema.MySQL: {
-		table: readMySQL, watch: mysqlWatch, rights: mysqlRights, view: mysqlView, functions: mysqlFunction,
+		rights: mysqlRights, view: mysqlView, functions: mysqlFunction,
 		definitions: mysqlDefinitions, allFunctions: mysqlAllFunctions, callers: mysqlCallers,
 		bodies: mysqlBodies, isSystem: mysqlSystem,
 	},
@@ -41,4 +41,15 @@ var catalogues = map[schema.Dialect]catalogue{
 		bodies: postgresBodies, isSystem: postgresSystem,
 	},
 	schema.SQLite: {table: readSQLite, version: "PRAGMA main.schema_version", definitions: sqliteDefinitions, isSystem: sqliteSystem},
+}
+
+// newCatalogue returns the catalogue for one Cache.
+func newCatalogue(d schema.Dialect) catalogue {
+	c := catalogues[d]
+	if d == schema.MySQL {
+		m := &mysqlReader{everywhere: newReferrers(anyDatabase), nearby: newReferrers(ownDatabase)}
+		c.table = m.table
+		c.watch = m.watch
+	}
+	return c
 }

@@ -92,7 +92,7 @@ type entry struct {
 // New makes an empty cache for a database of the dialect.
 func New(d schema.Dialect) *Cache {
 	return &Cache{
-		dialect: d, catalogue: catalogues[d],
+		dialect: d, catalogue: newCatalogue(d),
 		entries: map[name]*entry{}, watches: map[weak.Pointer[schema.Table]]*watch{}, unusable: map[name]bool{},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -25,17 +26,25 @@ func (u unlimited) Query(ctx context.Context, query string, args ...any) ([][]an
 	return u.Queryer.Query(ctx, query+noLimit, args...)
 }
 
-// mysqlReads lists the queries that reading any table takes, as far as they depend on its name alone.
-func mysqlReads(n name) []request {
+// mysqlReader reads the tables of one Cache, and holds what they share.
+type mysqlReader struct {
+	// everywhere finds the foreign keys from all databases, and nearby those from the connection's own.
+	everywhere, nearby *referrers
+	// manyAt is the mysqlStatements at which the database had more than ManyTables, or nil.
+	manyAt atomic.Pointer[string]
+}
+
+// reads lists the queries that reading any table takes, as far as they depend on its name alone.
+func (m *mysqlReader) reads(n name) []request {
 	args := tableArgs(n)
 	return slices.Concat([]request{
 		{mysqlTableQuery + noLimit, args}, {mysqlKeyQuery + noLimit, args}, {mysqlColumnQuery + noLimit, args},
 		{mysqlUnique + noLimit, slices.Concat(args, args)}, {mysqlTriggerQuery + noLimit, args}, {mysqlRightsQuery, args},
-	}, mysqlReferenceReads(n, anyDatabase), grantQueries(n.schema))
+	}, m.everywhere.reads(n), grantQueries(n.schema))
 }
 
-// readMySQL reads a table of MySQL or MariaDB from information_schema.
-func readMySQL(ctx context.Context, session Queryer, n name) (*schema.Table, error) {
+// table reads a table of MySQL or MariaDB from information_schema.
+func (m *mysqlReader) table(ctx context.Context, session Queryer, n name) (*schema.Table, error) {
 	conn := unlimited{session}
 	t, err := mysqlTable(ctx, conn, n)
 	if err != nil {
@@ -58,7 +67,7 @@ func readMySQL(ctx context.Context, session Queryer, n name) (*schema.Table, err
 	adoptKey(t, t.Unique)
 	keepDefaults(t)
 	var unread []schema.Hazard
-	if t.References, unread, err = mysqlReferences(ctx, session, n, t); err != nil {
+	if t.References, unread, err = m.everywhere.references(ctx, session, n, t); err != nil {
 		return nil, err
 	}
 	expectRights(prefetching(session), n) // these can share a round trip with the search for hidden triggers

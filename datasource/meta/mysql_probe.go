@@ -30,7 +30,7 @@ const mysqlCacheCounters = `SELECT /*!80000 variable_name, variable_value, */ 0 
 // holds 400 definitions at least.
 const ManyTables = 300
 
-func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
+func (m *mysqlReader) watch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (*watch, error) {
 	table := schema.MySQL.QuoteTable(n.schema, n.table)
 	w := &watch{name: n, lock: "SELECT 1 FROM " + table + " LIMIT 0 FOR UPDATE", imageLocks: true, bySession: true}
 	listings := []string{mysqlListing(n, "triggers", "event_object_schema", "event_object_table",
@@ -39,10 +39,13 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 	version := request{sql: "SELECT 0 /*!80000 + 1 */ LIMIT 1"}
 	// The first query of information_schema may start a snapshot, so it follows the indicators that ignore snapshots.
 	conn.expect(version, request{sql: "SHOW CREATE TABLE " + table}, request{sql: mysqlCounters}, request{sql: mysqlCacheCounters},
-		request{sql: listings[0]}, request{sql: "SHOW TABLES"})
+		request{sql: listings[0]})
+	if m.manyAt.Load() == nil {
+		conn.expect(request{sql: showTables})
+	}
 	conn.expect(grantQueries(n.schema)...)
 	if readAhead {
-		conn.expect(mysqlReads(n)...)
+		conn.expect(m.reads(n)...)
 	}
 	rows, err := version.run(ctx, conn)
 	if err != nil {
@@ -82,7 +85,11 @@ func mysqlWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool) (
 		}
 		w.indicators = append(w.indicators, s)
 	}
-	indirect, err := mysqlIndirectIndicators(ctx, conn, w, counters)
+	many, err := m.hasManyTables(ctx, conn, mysqlStatements(counts))
+	if err != nil {
+		return nil, err
+	}
+	indirect, err := m.indirectIndicators(ctx, conn, w, counters, many)
 	if err != nil {
 		return nil, err
 	}
@@ -111,20 +118,37 @@ func (w *watch) startCounters(ctx context.Context, conn Queryer, counts [][]any)
 	return nil
 }
 
-// mysqlIndirectIndicators are the indicators of what no query about the table itself shows.
-func mysqlIndirectIndicators(ctx context.Context, conn Queryer, w *watch, counters string) ([]*indicator, error) {
+const showTables = "SHOW TABLES"
+
+// hasManyTables reports whether the database has more than ManyTables. A large one is listed again only after DDL.
+func (m *mysqlReader) hasManyTables(ctx context.Context, conn Queryer, statements string) (bool, error) {
+	if at := m.manyAt.Load(); at != nil && *at == statements {
+		return true, nil
+	}
+	tables, err := conn.Query(ctx, showTables)
+	many := len(tables) > ManyTables
+	if many && statements != "" {
+		m.manyAt.Store(&statements)
+	} else {
+		m.manyAt.Store(nil)
+	}
+	return many, unlessRefused(err)
+}
+
+// indirectIndicators are the indicators of what no query about the table itself shows.
+func (m *mysqlReader) indirectIndicators(ctx context.Context, conn Queryer, w *watch, counters string, manyTables bool) ([]*indicator, error) {
 	n := w.name
-	nearby := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, ownDatabase)}
-	tables, err := conn.Query(ctx, "SHOW TABLES")
-	if unlessRefused(err) != nil {
-		return nil, err
-	}
-	if len(tables) > ManyTables {
+	nearby := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameNearby(n)}
+	if manyTables {
 		nearby.digest = mysqlStatements
+		m.everywhere.large.Store(true)
 	}
-	indicators := []*indicator{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: sameReferences(n, anyDatabase), costly: true}}
+	m.nearby.large.Store(manyTables)
+	indicators := []*indicator{nearby, {need: NeedReferences, query: counters, digest: mysqlActivity, verify: m.sameEverywhere(n), costly: true}}
 	g, err := readGrants(ctx, conn, n.schema)
 	w.admitsDDL = g.oceanBase
+	m.everywhere.mariaDB.Store(g.mariaDB)
+	m.nearby.mariaDB.Store(g.mariaDB)
 	unseen := &indicator{need: NeedReferences, query: counters, digest: mysqlActivity, verify: w.nothingUnseen(g), costly: true}
 	switch {
 	case g.hidesCascades():
@@ -228,26 +252,44 @@ func sameAnswer(ctx context.Context, conn Queryer, query string) (verifier, erro
 	}, err
 }
 
-// sameReferences returns a check of the foreign keys that refer to a table from some databases.
-func sameReferences(n name, databases string) verifier {
+// sameNearby returns a check of the foreign keys that refer to a table from the connection's database.
+func (m *mysqlReader) sameNearby(n name) verifier {
 	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
 		ahead := prefetching(conn)
-		ahead.expect(mysqlReferenceReads(n, databases)...)
-		found, hazards, err := mysqlReferencesFrom(ctx, ahead, n, t, databases)
+		ahead.expect(m.nearby.reads(n)...)
+		found, hazards, err := m.nearby.references(ctx, ahead, n, t)
 		if err != nil {
 			return false, err
 		}
-		known := slices.DeleteFunc(slices.Clone(t.References), func(key schema.Reference) bool {
-			return databases == ownDatabase && key.Schema != ""
-		})
-		if subset(found, known) && subset(known, found) && subset(hazards, t.Hazards) {
-			return true, nil
-		}
-		for _, key := range known { // waits for DDL that hides a key, which must not be read as dropped
-			if _, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table)); err != nil && !mysqlRefused(err) {
-				return false, err
-			}
-		}
-		return false, nil
+		known := slices.DeleteFunc(slices.Clone(t.References), func(key schema.Reference) bool { return key.Schema != "" })
+		return m.sameReferences(ctx, conn, found, known, subset(hazards, t.Hazards))
 	}
+}
+
+// sameEverywhere returns a check of all foreign keys that refer to a table. It shares no scan, so it finds what one has missed.
+func (m *mysqlReader) sameEverywhere(n name) verifier {
+	return func(ctx context.Context, conn Queryer, t *schema.Table) (bool, error) {
+		ahead := prefetching(conn)
+		ahead.expect(mysqlReferenceReads(n, anyDatabase)...)
+		found, hazards, err := mysqlReferencesFrom(ctx, ahead, n, t, anyDatabase)
+		if err != nil {
+			return false, err
+		}
+		return m.sameReferences(ctx, conn, found, t.References, subset(hazards, t.Hazards))
+	}
+}
+
+// sameReferences compares the keys of a check with the known ones. If they differ, it prepares for the table to be read again.
+func (m *mysqlReader) sameReferences(ctx context.Context, conn Queryer, found, known []schema.Reference, sameHazards bool) (bool, error) {
+	if subset(found, known) && subset(known, found) && sameHazards {
+		return true, nil
+	}
+	for _, key := range known { // waits for DDL that hides a key, which must not be read as dropped
+		if _, err := conn.Query(ctx, "SHOW CREATE TABLE "+schema.MySQL.QuoteTable(key.Schema, key.Table)); err != nil && !mysqlRefused(err) {
+			return false, err
+		}
+	}
+	m.everywhere.shared.Store(nil)
+	m.nearby.shared.Store(nil)
+	return false, nil
 }

@@ -117,6 +117,11 @@ func (p *prefetcher) peek(r request) [][]any {
 	return nil
 }
 
+// announced reports whether a query is expected, or has an unused answer.
+func (p *prefetcher) announced(r request) bool {
+	return slices.ContainsFunc(p.expected, r.equal) || slices.ContainsFunc(p.fetched, r.answeredBy)
+}
+
 // barrier drops the unused answers if a later query has overtaken them.
 func (p *prefetcher) barrier() {
 	if p.overtaken {

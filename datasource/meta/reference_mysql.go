@@ -25,12 +25,6 @@ type mysqlForeignKey struct {
 	known bool
 }
 
-// mysqlReferences reads the foreign keys that refer to a table of MySQL or MariaDB. A key whose rules or rows cannot be read is a
-// hazard: it may change rows that a rollback would miss, and the rollback of an INSERT could delete rows of others through it.
-func mysqlReferences(ctx context.Context, conn Queryer, n name, t *schema.Table) ([]schema.Reference, []schema.Hazard, error) {
-	return mysqlReferencesFrom(ctx, conn, n, t, anyDatabase)
-}
-
 // Conditions for the databases in which referring tables are looked for.
 const (
 	ownDatabase = "table_schema = DATABASE()"
@@ -42,14 +36,27 @@ func mysqlReferenceReads(n name, databases string) []request {
 	return []request{{mysqlForeignKeyQuery(databases) + noLimit, tableArgs(n)}, {sql: showWarnings}, {mysqlAllRulesQuery, tableArgs(n)}}
 }
 
-func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Table, databases string) (references []schema.Reference, hazards []schema.Hazard, err error) {
-	keys, err := mysqlForeignKeys(ctx, conn, n, databases)
+// mysqlReferencesFrom reads the foreign keys that refer to a table of MySQL or MariaDB. MariaDB opens all tables of the
+// databases for that, and would do so once more for a join with the rules.
+func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Table, databases string) ([]schema.Reference, []schema.Hazard, error) {
+	rows, _, err := mysqlScan(ctx, conn, mysqlForeignKeyQuery(databases), tableArgs(n)...)
+	if err != nil {
+		return nil, nil, err
+	}
+	keys, err := mysqlForeignKeys(rows)
 	if err != nil {
 		return nil, nil, err
 	}
 	if err := mysqlRules(ctx, prefetching(conn), n, keys); err != nil {
 		return nil, nil, err
 	}
+	references, hazards := mysqlReferences(t, keys)
+	return references, hazards, nil
+}
+
+// mysqlReferences turns keys into the references of t. A key whose rules or rows cannot be read is a hazard: it may
+// change rows that a rollback would miss, and the rollback of an INSERT could delete rows of others through it.
+func mysqlReferences(t *schema.Table, keys []mysqlForeignKey) (references []schema.Reference, hazards []schema.Hazard) {
 	for _, key := range keys {
 		if key.known {
 			references = append(references, key.Reference)
@@ -67,7 +74,7 @@ func mysqlReferencesFrom(ctx context.Context, conn Queryer, n name, t *schema.Ta
 			hazards = append(hazards, schema.Hazard{Update: true, Column: column, Reason: reason, Remedy: remedy})
 		}
 	}
-	return references, hazards, nil
+	return references, hazards
 }
 
 func mysqlForeignKeyQuery(databases string) string {
@@ -77,13 +84,8 @@ func mysqlForeignKeyQuery(databases string) string {
 		AND ` + databases + ` ORDER BY 1, 3, 2, ordinal_position`
 }
 
-// mysqlForeignKeys lists the keys without their rules. They may be in any database of the server, so MariaDB opens all tables
-// for this query, and would do so once more for a join.
-func mysqlForeignKeys(ctx context.Context, conn Queryer, n name, databases string) (keys []mysqlForeignKey, err error) {
-	rows, err := mysqlScan(ctx, conn, mysqlForeignKeyQuery(databases), tableArgs(n)...)
-	if err != nil {
-		return nil, err
-	}
+// mysqlForeignKeys returns the keys in an answer to mysqlForeignKeyQuery, without their rules.
+func mysqlForeignKeys(rows [][]any) (keys []mysqlForeignKey, _ error) {
 	var last [3]string
 	for _, row := range rows {
 		r := record{values: row}
@@ -104,14 +106,14 @@ const showWarnings = "SHOW WARNINGS"
 
 // mysqlScan runs a query of information_schema that opens many tables. For a session that holds locks, MariaDB and
 // MySQL 5.7 leave out those that DDL has locked, with a warning. The query is then repeated for a moment, until each
-// table has been in some answer.
-func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, err error) {
+// table has been in some answer, which whole reports.
+func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (all [][]any, whole bool, _ error) {
 	const tableSkipped, attempts = "1684", 5
 	seen, skips := map[string]bool{}, map[string]int{}
 	for attempt := 1; ; attempt++ {
 		rows, err := unlimited{conn}.Query(ctx, query, args...)
 		if err != nil {
-			return nil, err
+			return nil, false, err
 		}
 		for i, row := range rows {
 			if id := digest(rows[i : i+1]); attempt == 1 || !seen[id] {
@@ -120,7 +122,7 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 		}
 		warnings, err := conn.Query(ctx, showWarnings)
 		if err != nil && !mysqlRefused(err) {
-			return nil, err
+			return nil, false, err
 		}
 		missing := false
 		for _, warning := range warnings {
@@ -130,12 +132,12 @@ func mysqlScan(ctx context.Context, conn Queryer, query string, args ...any) (al
 			}
 		}
 		if !missing || attempt == attempts {
-			return all, nil
+			return all, !missing && err == nil, nil
 		}
 		select {
 		case <-time.After(10 * time.Millisecond << attempt):
 		case <-ctx.Done():
-			return nil, ctx.Err()
+			return nil, false, ctx.Err()
 		}
 	}
 }

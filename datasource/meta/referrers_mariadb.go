@@ -1,0 +1,235 @@
+package meta
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// MariaDB opens all tables to find the foreign keys that refer to one. On a large server, tables therefore share a scan.
+// It only says which tables refer to which: their keys are read anew for each use. It is used while no DDL statement has
+// begun, and the user's privileges are the same.
+//
+// The server counts a statement when it begins, so one that was running during the scan can still add a key. If that
+// key has an action, a DELETE or UPDATE opens one table more than the known keys explain, and the table gets a scan of
+// its own. A key without an action changes no rows, and is left to the table's indicators.
+
+const (
+	// countTablesEvery is how many scans pass between two counts of the server's tables.
+	countTablesEvery = 16
+	// maxReferrers bounds the tables that are asked one by one, which can cost more than a scan.
+	maxReferrers = 256
+)
+
+// referrers finds the foreign keys that refer to tables from some databases.
+type referrers struct {
+	databases string
+	// mariaDB and large are what reading tables has shown so far. A scan is shared if both are set.
+	mariaDB, large atomic.Bool
+	scans          atomic.Int64
+
+	// turn is held during a shared scan.
+	turn   chan struct{}
+	shared atomic.Pointer[sharedScan]
+}
+
+func newReferrers(databases string) *referrers {
+	return &referrers{databases: databases, turn: make(chan struct{}, 1)}
+}
+
+// sharedScan lists the tables that refer to each table.
+type sharedScan struct {
+	scanState
+	began time.Time
+	// children is nil if the scan has left out a table that DDL had locked.
+	children map[string][]tableID
+}
+
+// scanState is what the result of a scan depends on.
+type scanState struct{ statements, grants string }
+
+// tableID is a schema and a table in hexadecimal.
+type tableID [2]string
+
+func (k mysqlForeignKey) tableID() tableID { return tableID{k.id[0], k.id[1]} }
+
+// mysqlFolded is an expression that is the same for all spellings of a table that the catalogue takes for equal.
+func mysqlFolded(schemaName, table string) string {
+	const weight = "HEX(WEIGHT_STRING(CONVERT(%s USING utf8mb4) COLLATE utf8mb4_general_ci))"
+	return fmt.Sprintf("CONCAT("+weight+", '.', "+weight+")", schemaName, table)
+}
+
+func (r *referrers) sharing() bool { return r.mariaDB.Load() && r.large.Load() }
+
+// reads lists the first queries of references.
+func (r *referrers) reads(n name) []request {
+	if r.sharing() {
+		return scanStateReads(n)
+	}
+	return mysqlReferenceReads(n, r.databases)
+}
+
+func scanStateReads(n name) []request {
+	folded := request{"SELECT " + mysqlFolded("COALESCE(NULLIF(?, ''), DATABASE())", "?") + noLimit, tableArgs(n)}
+	return append([]request{folded, {sql: mysqlCounters}}, grantQueries(n.schema)...)
+}
+
+// references reads the foreign keys that refer to a table, from a shared scan if that can be trusted.
+func (r *referrers) references(ctx context.Context, session Queryer, n name, t *schema.Table) ([]schema.Reference, []schema.Hazard, error) {
+	conn, own := prefetching(session), mysqlReferenceReads(n, r.databases)
+	if r.sharing() && !conn.announced(own[0]) {
+		keys, complete, err := r.sharedKeys(ctx, conn, n, t)
+		if unlessRefused(err) != nil {
+			return nil, nil, err
+		}
+		if complete && err == nil {
+			references, hazards := mysqlReferences(t, keys)
+			return references, hazards, nil
+		}
+		conn.expect(own...)
+	}
+	references, hazards, err := mysqlReferencesFrom(ctx, conn, n, t, r.databases)
+	if err == nil && r.mariaDB.Load() && !r.large.Load() && r.scans.Add(1)%countTablesEvery == 0 {
+		var rows [][]any // names alone need no table to be opened
+		rows, err = unlimited{conn}.Query(ctx, "SELECT COUNT(*) FROM information_schema.tables WHERE "+r.databases)
+		r.large.Store(len(rows) > 0 && firstRow(rows).number(0) > ManyTables)
+		err = unlessRefused(err)
+	}
+	return references, hazards, err
+}
+
+// sharedKeys reads the keys of the tables that the shared scan names, and reports whether there can be no others with an action.
+func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t *schema.Table) (keys []mysqlForeignKey, complete bool, _ error) {
+	var answers [][][]any
+	for _, read := range scanStateReads(n) {
+		rows, err := read.run(ctx, conn)
+		if err != nil {
+			return nil, false, err
+		}
+		answers = append(answers, rows)
+	}
+	state := scanState{statements: mysqlStatements(answers[1]), grants: digest(slices.Concat(answers[2:]...))}
+	if state.statements == "" || state.grants == "" {
+		return nil, false, nil
+	}
+	scan, err := r.scan(ctx, conn, state)
+	if scan == nil || scan.children == nil {
+		return nil, false, err
+	}
+	children := scan.children[firstRow(answers[0]).text(0)]
+	if len(children) > maxReferrers {
+		return nil, false, nil
+	}
+	if keys, complete, err = keysOf(ctx, conn, n, children); !complete {
+		return nil, false, err
+	}
+	if err := mysqlRules(ctx, conn, n, keys); err != nil {
+		return nil, false, err
+	}
+	complete, err = explainOpenedTables(ctx, conn, n, t, keys)
+	return keys, complete, err
+}
+
+// scan returns the shared scan for a state, and runs it if there is none. It returns nil if another caller takes too long.
+func (r *referrers) scan(ctx context.Context, conn Queryer, state scanState) (*sharedScan, error) {
+	asked := time.Now()
+	usable := func(s *sharedScan) bool {
+		if s == nil || s.grants != state.grants {
+			return false
+		}
+		return s.began.After(asked) || s.children != nil && s.statements == state.statements && time.Since(s.began) < timeToLive
+	}
+	if s := r.shared.Load(); usable(s) {
+		return s, nil
+	}
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-time.After(longestRead): // the other may be waiting for a migration, and that for this transaction
+		return nil, nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if s := r.shared.Load(); usable(s) {
+		return s, nil
+	}
+	s := &sharedScan{scanState: state, began: time.Now()}
+	rows, whole, err := mysqlScan(ctx, conn, "SELECT DISTINCT "+mysqlFolded("referenced_table_schema", "referenced_table_name")+
+		", HEX(table_schema), HEX(table_name) FROM information_schema.key_column_usage WHERE referenced_table_name IS NOT NULL AND "+r.databases)
+	if err != nil {
+		return nil, err
+	}
+	children := map[string][]tableID{}
+	for _, row := range rows {
+		found := record{values: row}
+		parent := found.text(0)
+		children[parent] = append(children[parent], tableID{found.text(1), found.text(2)})
+		if found.err != nil {
+			return nil, found.err
+		}
+	}
+	if whole {
+		s.children = children
+	}
+	r.shared.Store(s)
+	return s, nil
+}
+
+// keysOf reads the keys by which some tables refer to n, and reports whether each of them still has one.
+func keysOf(ctx context.Context, conn *prefetcher, n name, children []tableID) (keys []mysqlForeignKey, all bool, _ error) {
+	reads := make([]request, len(children))
+	for i, child := range children {
+		condition := fmt.Sprintf("table_schema = _utf8mb4 X'%s' AND table_name = _utf8mb4 X'%s'", child[0], child[1])
+		reads[i] = request{mysqlForeignKeyQuery(condition) + noLimit, tableArgs(n)}
+	}
+	conn.expect(reads...)
+	all = true
+	for _, read := range reads {
+		rows, err := read.run(ctx, conn)
+		if err != nil {
+			return nil, false, err
+		}
+		found, err := mysqlForeignKeys(rows)
+		if err != nil {
+			return nil, false, err
+		}
+		keys = append(keys, found...)
+		all = all && len(found) > 0
+	}
+	slices.SortFunc(keys, func(a, b mysqlForeignKey) int { // as mysqlForeignKeyQuery does
+		return cmp.Or(cmp.Compare(a.id[0], b.id[0]), cmp.Compare(a.id[2], b.id[2]), cmp.Compare(a.id[1], b.id[1]))
+	})
+	return keys, all, nil
+}
+
+// explainOpenedTables reports whether a DELETE and an UPDATE of t open only t and the tables that the keys change.
+// Triggers, and cascades that go further, open more.
+func explainOpenedTables(ctx context.Context, conn *prefetcher, n name, t *schema.Table, keys []mysqlForeignKey) (bool, error) {
+	onDelete, onUpdate := map[tableID]bool{}, map[tableID]bool{}
+	for _, key := range keys {
+		if !key.known {
+			return false, nil
+		}
+		if key.OnDelete != schema.NoAction {
+			onDelete[key.tableID()] = true
+		}
+		if key.OnUpdate != schema.NoAction {
+			onUpdate[key.tableID()] = true
+		}
+	}
+	var assignments []string
+	for _, c := range t.Columns {
+		if !c.Generated {
+			assignments = append(assignments, schema.MySQL.Quote(c.Name)+" = NULL")
+		}
+	}
+	table, counter := schema.MySQL.QuoteTable(n.schema, n.table), openCounter{conn: conn}
+	opened := counter.opens(ctx, "DELETE FROM "+table, "UPDATE "+table+" SET "+strings.Join(assignments, ", "))
+	return opened[0] == int64(1+len(onDelete)) && opened[1] == int64(1+len(onUpdate)), counter.err
+}
