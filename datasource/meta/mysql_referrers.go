@@ -126,7 +126,8 @@ func (r *referrers) sharedKeys(ctx context.Context, conn *prefetcher, n name, t 
 	if len(children) > maxReferrers {
 		return nil, false, nil
 	}
-	if keys, complete, err = keysOf(ctx, conn, n, children); !complete {
+	keys, complete, err = keysOf(ctx, conn, n, children)
+	if !complete {
 		return nil, false, err
 	}
 	if err := mysqlRules(ctx, conn, n, keys); err != nil {
