@@ -73,7 +73,7 @@ func benchmarkWaiting(b *testing.B, driver, dsn string) {
 		return err == nil && waits == *waitingSagas
 	}, time.Hour, time.Second)
 	kill()
-	time.Sleep(lease)
+	time.Sleep(lease) // until it has expired
 
 	second, kill := open("second")
 	defer kill()
@@ -87,7 +87,7 @@ func benchmarkWaiting(b *testing.B, driver, dsn string) {
 	runtime.GC()
 	const idle = 125 * time.Second // Go collects garbage every two minutes, and scans each saga's stacks
 	before := processorTime(b)
-	time.Sleep(idle)
+	time.Sleep(idle) // the time that is measured
 	b.ReportMetric(100*(processorTime(b)-before).Seconds()/idle.Seconds(), "%cpu")
 	var memory runtime.MemStats
 	runtime.ReadMemStats(&memory)
