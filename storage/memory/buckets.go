@@ -1,9 +1,6 @@
 package memory
 
-import (
-	"iter"
-	"slices"
-)
+import "iter"
 
 // buckets is an index of transactions by a number. Adding and removing touch a linked list
 // and, most of the time, nothing else: order inside a bucket is made when it is asked for.
@@ -12,7 +9,7 @@ type buckets struct {
 	which int
 	// first has the first transaction of each bucket.
 	first map[int64]*txn
-	keys  []int64 // of first, ascending
+	keys  sortedSet // of first
 }
 
 // The indexes of a transaction.
@@ -30,8 +27,7 @@ func newBuckets(which int) buckets { return buckets{which: which, first: make(ma
 func (b *buckets) insert(t *txn, key int64) {
 	first := b.first[key]
 	if first == nil {
-		i, _ := slices.BinarySearch(b.keys, key)
-		b.keys = slices.Insert(b.keys, i, key)
+		b.keys.add(key)
 	} else {
 		first.beside[b.which].prev = t
 	}
@@ -51,19 +47,9 @@ func (b *buckets) remove(t *txn, key int64) {
 		b.first[key] = beside.next
 	default:
 		delete(b.first, key)
-		i, _ := slices.BinarySearch(b.keys, key)
-		b.keys = slices.Delete(b.keys, i, i+1)
+		b.keys.remove(key)
 	}
 	*beside = neighbours{}
-}
-
-// from returns the lowest key that is not below another one.
-func (b *buckets) from(key int64) (int64, bool) {
-	i, _ := slices.BinarySearch(b.keys, key)
-	if i == len(b.keys) {
-		return 0, false
-	}
-	return b.keys[i], true
 }
 
 // in has the transactions of a bucket, in no order.

@@ -31,7 +31,7 @@ func (d *dueIndex) move(t *txn, dueAt int64) {
 func (d *dueIndex) due(now int64, limit int) []string {
 	var xids []string
 	var ready []*txn
-	for _, key := range d.keys {
+	for key := range d.keys.all() {
 		if len(xids) >= limit || key > now/dueWidthMillis {
 			break
 		}

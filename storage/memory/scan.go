@@ -31,7 +31,7 @@ func (s *Store) next(ctx context.Context, n *scan) error {
 	}
 	n.part = n.part[:0]
 	for len(n.part) == 0 && n.after < math.MaxInt64 {
-		key, more := s.order.from((n.after + 1) / idWidth)
+		key, more := s.order.keys.from((n.after + 1) / idWidth)
 		if !more {
 			return nil
 		}

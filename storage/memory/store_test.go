@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"testing"
 
@@ -347,7 +348,7 @@ func TestDueIndexLeavesNoGarbage(t *testing.T) {
 	}
 	for _, index := range []buckets{s.due.buckets, s.order} {
 		assert.Empty(t, index.first)
-		assert.Empty(t, index.keys)
+		assert.Empty(t, slices.Collect(index.keys.all()))
 	}
 }
 
