@@ -3,8 +3,11 @@ package daemon
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/move"
 )
@@ -35,7 +38,7 @@ type scanner func(ctx context.Context, after int64, f func(storage.State) bool) 
 func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Time) (days int16, told bool) {
 	oldest := complete.Round(0) // by the wall clock, which goes on while the machine sleeps
 	err := scan(ctx, 0, func(s storage.State) bool {
-		if began := time.UnixMilli(s.Global.BeganAt); began.Before(oldest) {
+		if began := time.UnixMilli(s.Global.BeganAt); began.Before(oldest) && mayHaveUndoRecords(&s) {
 			oldest = began
 		}
 		return true
@@ -43,4 +46,9 @@ func undoDaysOf(ctx context.Context, scan scanner, setting int, complete time.Ti
 	const day, clocksDiffer = 24 * time.Hour, 12 * time.Hour
 	age := int((time.Since(oldest) + clocksDiffer + day - 1) / day)
 	return int16(min(max(setting, age), math.MaxInt16)), err == nil
+}
+
+// mayHaveUndoRecords excludes sagas, which may be open for years, unless a branch of AT has joined one.
+func mayHaveUndoRecords(s *storage.State) bool {
+	return !txn.IsSaga(s) || slices.ContainsFunc(s.Branches, func(b storage.Branch) bool { return b.Type == protocol.TypeAT })
 }

@@ -97,3 +97,20 @@ func TestEveryNodeOfAClusterTellsWhichUndoRecordsMayGo(t *testing.T) {
 		require.EqualValues(t, 31, days, "node %s", name)
 	}
 }
+
+// A saga may be open for years, and has no undo records.
+func TestAnOldSagaKeepsNoUndoRecords(t *testing.T) {
+	store, now := memory.New(), time.Now()
+	begin := func(id int64, days time.Duration, branches ...storage.Branch) {
+		require.NoError(t, store.Apply(t.Context(), &storage.Batch{XID: xid.New("10.0.0.1:8091", id), Add: branches, Global: &storage.Global{
+			ID: id, Name: "$Saga_lease", Status: protocol.StatusBegin, BeganAt: now.Add(-days * 24 * time.Hour).UnixMilli(),
+		}}))
+	}
+	begin(1, 300)
+	begin(2, 200, storage.Branch{ID: 3, Type: protocol.TypeSaga})
+	days, _ := undoDaysOf(t.Context(), store.Scan, 7, now)
+	require.EqualValues(t, 7, days)
+	begin(4, 100, storage.Branch{ID: 5, Type: protocol.TypeSaga}, storage.Branch{ID: 6, Type: protocol.TypeAT})
+	days, _ = undoDaysOf(t.Context(), store.Scan, 7, now)
+	require.EqualValues(t, 101, days, "unless a client has added a branch of AT")
+}
