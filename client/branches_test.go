@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"net/url"
 	"sync"
 	"testing"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -700,4 +702,16 @@ func TestCloseGivesUpWithItsContext(t *testing.T) {
 	cancel(errHurry)
 	assert.ErrorIs(t, c.Close(ctx), errHurry)
 	assert.ErrorIs(t, <-ended, context.Canceled, "the order's context ended")
+}
+
+// Programs write math.MaxInt64 for "never".
+func TestEndlessTimeoutsAndWaitsDoNotOverflow(t *testing.T) {
+	const never = math.MaxInt64
+	tc := startTC(t)
+	c := open(t, client.Config{TMTimeout: never, RMTimeout: never, ConnectTimeout: never, OrderTimeout: never}, tc)
+	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+		_, err := c.RM().RegisterBranch(ctx, rm.Registration{XID: xid.FromContext(ctx), ResourceID: "db", LockKey: "t:1", RequestKey: "k", Wait: never})
+		return err
+	}))
+	require.Equal(t, ext.Millis{N: math.MaxInt32, Valid: true}, ext.ParseRegister(requests[*protocol.BranchRegister](tc)[0].Head).Wait)
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"math/rand/v2"
 	"net/netip"
 	"net/url"
@@ -63,9 +64,9 @@ var examples = []example{
 	golden(ParseBegin, Begin{BusinessKey: "order-4711"}, "qiao-key=order-4711"),
 	golden(ParseBegin, Begin{Idempotency: "5.07.09."}, "qiao-claim=5.07.09."),
 	golden(ParseBegin, Begin{Checked: true}, "qiao-checked=1"),
-	golden(ParseBegin, Begin{Timeout: MillisOf(30 * 24 * time.Hour)}, "qiao-timeout=2592000000"),
+	golden(ParseBegin, Begin{Timeout: Millis{2_592_000_000, true}}, "qiao-timeout=2592000000"),
 	golden(ParseBegin, Begin{}, ""),
-	golden(ParseBegun, Begun{Timeout: MillisOf(30 * 24 * time.Hour)}, "qiao-timeout=2592000000"),
+	golden(ParseBegun, Begun{Timeout: Millis{2_592_000_000, true}}, "qiao-timeout=2592000000"),
 	golden(ParseBegun, Begun{Verdict: Verdict{Compared: true}}, "qiao-compared=1"),
 	golden(ParseCommit, Commit{&Receipt{Transaction: 42, Scopes: []Work{{1295, 2}}}, true}, "qiao-checked=1&qiao-receipt=42 zz:2"),
 	golden(ParseCommit, Commit{}, ""),
@@ -115,6 +116,26 @@ func TestGoldenHeads(t *testing.T) {
 	for _, e := range examples {
 		assert.Equal(t, headOf(e.wire), e.encode(e.value), e.wire)
 		assert.Equal(t, e.value, e.decode(headOf(e.wire)), e.wire)
+	}
+}
+
+// A number beyond 32 bits would count as missing: the longest wait as none, and the highest count as 1.
+func TestNumbersSaturate(t *testing.T) {
+	longest := Millis{math.MaxInt32, true}
+	assert.Equal(t, longest, ParseRegister(Register{Wait: MillisOf(math.MaxInt64)}.Head()).Wait)
+	assert.Equal(t, longest, ParseCheckRows(CheckRows{MillisOf(30 * 24 * time.Hour)}.Head()).Wait)
+	assert.Equal(t, math.MaxInt32, ParseReportHazard(ReportHazard{Kind: HazardLostXID, Count: math.MaxInt}.Head()).Count)
+}
+
+func TestALongTimeoutCountsOnlyBesideTheLongestBody(t *testing.T) {
+	long := func(text string, body int32) Millis {
+		return ParseBegin(Head{protocol.HeadTimeout: text}).LongTimeout(body)
+	}
+	assert.Equal(t, Millis{2_592_000_000, true}, long("2592000000", math.MaxInt32))
+	assert.Equal(t, Millis{MaxTimeout.Milliseconds(), true}, long("9223372036854775807", math.MaxInt32))
+	assert.Zero(t, long("2592000000", 60_000))
+	for _, text := range []string{"", "-1", "60000", "never"} {
+		assert.Zero(t, long(text, math.MaxInt32), text)
 	}
 }
 

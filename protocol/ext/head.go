@@ -6,6 +6,7 @@
 package ext
 
 import (
+	"math"
 	"strconv"
 	"time"
 
@@ -68,8 +69,8 @@ type Millis struct {
 	Valid bool
 }
 
-// MillisOf rounds d down.
-func MillisOf(d time.Duration) Millis { return Millis{d.Milliseconds(), true} }
+// MillisOf rounds d down, to at most the 32 bits that a peer reads: it would take a larger number for a missing key.
+func MillisOf(d time.Duration) Millis { return Millis{min(d.Milliseconds(), math.MaxInt32), true} }
 
 func (m Millis) text() string { return number(m.N, m.Valid) }
 

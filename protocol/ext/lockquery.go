@@ -3,6 +3,7 @@ package ext
 import (
 	"cmp"
 	"encoding/json"
+	"math"
 	"strings"
 	"time"
 
@@ -198,7 +199,7 @@ type ReportHazard struct {
 
 // Head encodes e.
 func (e ReportHazard) Head() Head {
-	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(int64(e.Count), e.Count > 1))
+	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(min(int64(e.Count), math.MaxInt32), e.Count > 1))
 }
 
 // ParseReportHazard decodes h.

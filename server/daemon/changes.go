@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/config"
 	"github.com/qiao-tx/qiao/server/gateway"
 	"github.com/qiao-tx/qiao/server/operator"
@@ -30,11 +31,13 @@ func (s *coordinatorServer) change(c Change) {
 
 // machineOf is how a configuration has transactions decided.
 func machineOf(cfg *config.Config) txn.Machine {
+	// The coordinator adds and multiplies these waits, which a setting that means "never" would overflow.
+	bounded := func(wait time.Duration) time.Duration { return min(wait, ext.MaxTimeout) }
 	return txn.Machine{
 		// An answer that comes at the last moment still comes in time.
-		AnswerMillis:    (cfg.AnswerTimeout + 5*time.Second).Milliseconds(),
-		RetryMillis:     cfg.RetryAfter.Milliseconds(),
-		RetryMaxMillis:  cfg.RetryMax.Milliseconds(),
+		AnswerMillis:    (bounded(cfg.AnswerTimeout) + 5*time.Second).Milliseconds(),
+		RetryMillis:     bounded(cfg.RetryAfter).Milliseconds(),
+		RetryMaxMillis:  bounded(cfg.RetryMax).Milliseconds(),
 		RetentionMillis: cfg.Kept().Milliseconds(),
 
 		NotFoundGraceMillis: cfg.XANotFoundGrace.Milliseconds(),

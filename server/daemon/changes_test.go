@@ -1,11 +1,13 @@
 package daemon
 
 import (
+	"math"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/config"
 )
 
@@ -23,4 +25,17 @@ func TestAChangedSettingThatWaitsIsNotShown(t *testing.T) {
 	}
 	require.Equal(t, "1s from qiao.yaml:1", shown["retry-after"])
 	require.Equal(t, "15s from default", shown["answer-timeout"])
+}
+
+// The coordinator adds and multiplies these, so "never" must leave it room.
+func TestTheLongestWaitsDoNotOverflow(t *testing.T) {
+	cfg := config.Default()
+	cfg.AnswerTimeout = math.MaxInt64
+	cfg.RetryAfter = math.MaxInt64
+	cfg.RetryMax = math.MaxInt64
+	require.NoError(t, cfg.Validate())
+	m := machineOf(&cfg)
+	for _, millis := range []int64{m.AnswerMillis, m.RetryMillis, m.RetryMaxMillis} {
+		require.InDelta(t, ext.MaxTimeout.Milliseconds(), millis, 5000)
+	}
 }

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"math"
 	"strings"
 	"time"
 
@@ -90,7 +91,7 @@ var (
 	}}
 	later = action{name: "schedule the next attempt after a growing wait", run: func(st *step) {
 		g := st.global()
-		g.Attempts = max(g.Attempts, ^g.Attempts) + 1
+		g.Attempts = min(max(g.Attempts, ^g.Attempts), math.MaxInt32-1) + 1
 		g.DueAt = st.now + st.backoff(g.Attempts)
 	}}
 	awaitAnswers = action{name: "schedule the next attempt in case no answer comes", run: func(st *step) {

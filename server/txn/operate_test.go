@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -45,4 +46,12 @@ func TestAStoppedSagaCanBeUndone(t *testing.T) {
 	}
 	require.Equal(t, protocol.StatusRollbackRetrying, Status(&s))
 	require.NotZero(t, s.Global.DueAt)
+}
+
+// A negative count means that the retries are stopped.
+func TestTheCountOfAttemptsSaturates(t *testing.T) {
+	s := storage.State{XID: testXID, Revision: 1, Global: storage.Global{Name: "$Saga_order", Status: protocol.StatusRollbackRetrying, Attempts: math.MaxInt32}}
+	batch, _, err := Machine{}.WithDefaults().Step(s, 1000, SagaReport{Status: protocol.StatusRollbackRetrying})
+	require.NoError(t, err)
+	require.EqualValues(t, math.MaxInt32, batch.Global.Attempts)
 }

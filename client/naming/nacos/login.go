@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/url"
 	"regexp"
@@ -71,7 +72,8 @@ func (l *login) token(ctx context.Context, s server) (string, error) {
 		return "", fmt.Errorf("the user %q cannot log in: HTTP status %d: %.200q", l.username, code, text)
 	}
 	l.current = given.AccessToken
-	l.until = time.Now().Add(time.Duration(given.TokenTTL) * time.Second * 9 / 10)
+	lifetime := time.Duration(min(given.TokenTTL, math.MaxInt32)) * time.Second
+	l.until = time.Now().Add(lifetime - lifetime/10)
 	return l.current, nil
 }
 

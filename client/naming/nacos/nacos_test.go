@@ -159,6 +159,10 @@ func TestTokens(t *testing.T) {
 	lifetime = "0"
 	assert.Equal(t, "token II", next())
 	assert.Equal(t, "token III", next())
+	lifetime = "2147483647" // as good as for ever
+	assert.Equal(t, "token IIII", next())
+	assert.Greater(t, time.Until(l.until), 50*365*24*time.Hour)
+	l.forget("token IIII")
 	l.password = "${PASSWORD}"
 	_, err = l.token(t.Context(), servers[0])
 	require.ErrorContains(t, err, "${PASSWORD} has no value")
