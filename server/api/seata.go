@@ -54,7 +54,7 @@ type seataSession struct {
 	Application     string        `json:"applicationId"`
 	Group           string        `json:"transactionServiceGroup"`
 	Name            string        `json:"transactionName"`
-	Timeout         int32         `json:"timeout"`
+	Timeout         int64         `json:"timeout"`
 	BeginTime       int64         `json:"beginTime"`
 	ApplicationData *string       `json:"applicationData"`
 	Created         int64         `json:"gmtCreate"`
@@ -244,7 +244,7 @@ func seataSessionOf(state *storage.State, branches bool) seataSession {
 	id := strconv.FormatInt(g.ID, 10)
 	session := seataSession{
 		XID: state.XID, TransactionID: id, Status: int(txn.Status(state)), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
-		Timeout: g.TimeoutMillis, BeginTime: g.BeganAt, Created: g.BeganAt, Modified: g.BeganAt, Branches: []seataBranch{},
+		Timeout: g.Timeout(), BeginTime: g.BeganAt, Created: g.BeganAt, Modified: g.BeganAt, Branches: []seataBranch{},
 	}
 	for i := range state.Branches {
 		if b := &state.Branches[i]; branches {
