@@ -46,9 +46,9 @@ func findTransaction(ctx context.Context, c *operator.Client, text string) (oper
 		// A begin whose answer was lost is repeated, and leaves an empty transaction until its time-out.
 		if open := &found[0]; open.Branches == 0 {
 			page, _ := searchHistory(ctx, c, operator.HistoryFilter{Key: text, Limit: maxCandidates}, os.Stderr)
-			if len(page.Items) > 0 && lastBegun(page.Items).Began.After(open.Began) {
+			if started := withoutAbandoned(page.Items); len(started) > 0 && lastBegun(started).Began.After(open.Began) {
 				fmt.Fprintf(os.Stderr, "An earlier transaction with this key is open, and has no branches: %s\n\n", display.Escape(open.XID))
-				return c.Transaction(ctx, lastBegun(page.Items).XID)
+				return c.Transaction(ctx, lastBegun(started).XID)
 			}
 		}
 		return c.Transaction(ctx, found[0].XID)
@@ -130,7 +130,7 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 	case len(page.Items) == 0 || key == "":
 		return operator.Details{}, fmt.Errorf("%s; no finished one was found either: %s; qiao tx list --search also searches names and the ends of keys",
 			notOpen, strings.ReplaceAll(describeCoverage(&page.Coverage), "\n", "; "))
-	case len(page.Items) > 1:
+	case len(withoutAbandoned(page.Items)) > 1:
 		fmt.Fprintln(os.Stderr, "Several finished transactions have this key; the latest is shown below.")
 		printHistory(os.Stderr, &page)
 		fmt.Fprintln(os.Stderr)
@@ -138,8 +138,17 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 	return c.Transaction(ctx, lastBegun(page.Items).XID)
 }
 
-// lastBegun returns the latest attempt. An abandoned one may end after it, at its time-out.
+// withoutAbandoned leaves out the starts of sagas that their engines have given up.
+func withoutAbandoned(attempts []operator.Finished) []operator.Finished {
+	return slices.DeleteFunc(slices.Clone(attempts), func(f operator.Finished) bool { return f.Abandoned() })
+}
+
+// lastBegun returns the latest attempt, and an abandoned start only if there is nothing else. An attempt whose begin got no
+// answer may end after the latest, at its time-out.
 func lastBegun(attempts []operator.Finished) operator.Finished {
+	if started := withoutAbandoned(attempts); len(started) > 0 {
+		attempts = started
+	}
 	return slices.MaxFunc(attempts, func(a, b operator.Finished) int { return a.Began.Compare(b.Began) })
 }
 

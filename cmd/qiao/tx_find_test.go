@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
@@ -132,4 +133,46 @@ func TestASagaHasItsKeyAndItsFailingStep(t *testing.T) {
 	_, err = s.Wait(t.Context())
 	require.Error(t, err)
 	require.Regexp(t, `key +j+…\ncause +flight: no seat\n`, h.run("tx", "show", long))
+}
+
+// startAndAbandon does what an engine does for a Start whose business key is taken.
+func startAndAbandon(t *testing.T, c *client.Client, key string) {
+	t.Helper()
+	x, err := c.Saga().Begin(txlabel.Key.With(t.Context(), key), "$Saga_order", time.Hour)
+	require.NoError(t, err)
+	_, err = c.Saga().Report(txlabel.Cause.With(t.Context(), "the saga did not start"), x, protocol.StatusFinished)
+	require.NoError(t, err)
+}
+
+func TestRepeatedStartsDoNotHideTheSaga(t *testing.T) {
+	t.Parallel()
+	h, c := serverWithClient(t)
+	engine, err := saga.Open(t.Context(), saga.Config{Store: sagalog.NewMemory(), Coordinator: c.Saga()})
+	require.NoError(t, err)
+	defer func() { require.NoError(t, engine.Close(context.Background())) }()
+	order := saga.Code("order", "1", func(c *saga.Context, _ string) (string, error) { return saga.Await[string](c, "paid", 0) })
+	require.NoError(t, engine.Register(t.Context(), order))
+	options := saga.StartOptions{BusinessKey: "order-4711"}
+	first, err := order.Start(t.Context(), engine, "", options)
+	require.NoError(t, err)
+	repeat := func() {
+		for range 3 * maxCandidates {
+			_, _ = order.Start(t.Context(), engine, "", options) // what it returns is the engine's business
+		}
+	}
+	repeat()
+	require.Regexp(t, `^\Q`+first.ID+`\E\s+status +Begin`, h.run("tx", "show", "order-4711"))
+
+	require.NoError(t, engine.Signal(t.Context(), first.ID, "paid", "", saga.SignalOptions{}))
+	_, err = first.Wait(t.Context())
+	require.NoError(t, err)
+	eventuallyPrints(t, "Committed", "tx", "show", first.ID, "--server", h.server.address)
+	repeat()
+	require.Regexp(t, `^\Q`+first.ID+`\E\s+status +Committed`, h.run("tx", "show", "order-4711"))
+	for _, search := range [][]string{{"history", "--key", "order-4711"}, {"history", "--search", "4711"}, {"list", "--key", "order-4711"}} {
+		require.Regexp(t, `OUTCOME.*\n\Q`+first.ID+`\E +Committed.*\n.*Rollbacked`, h.run(append([]string{"tx"}, search...)...))
+	}
+
+	startAndAbandon(t, c, "order-1")
+	require.Regexp(t, `Rollbacked(?s:.*)the saga did not start(?s:.*)older than the history`, h.run("tx", "show", "order-1"))
 }

@@ -83,6 +83,9 @@ func printFinished(out io.Writer, d *operator.Details) {
 	if d.Cause == "" && strings.HasSuffix(d.Status, "Rollbacked") {
 		fmt.Fprintf(out, "cause\tnone was reported: see the log of %s\n", display.OrDash(d.Application))
 	}
+	if operator.IsAbandoned(d.Name, d.Status, d.Cause) {
+		fmt.Fprint(out, "\tno step ran. If this start repeated a business key, the saga with that key is another transaction, which may be older than the history\n")
+	}
 	fmt.Fprintf(out, "name\t%s, begun by %s (group %s)\n", shownName(d.Name), display.OrDash(d.Application), display.OrDash(d.Group))
 	fmt.Fprintf(out, "services\t%s\n", display.OrDash(strings.Join(d.Services, ", ")))
 	fmt.Fprintf(out, "began\t%s\nended\t%s, after %s\n", localTime(d.Began), localTime(d.Ended), max(d.Ended.Sub(d.Began), 0))

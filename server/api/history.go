@@ -18,7 +18,7 @@ func historyRoute() route {
 		method: http.MethodGet, path: "history", summary: "The finished transactions, the latest first, and how far back they reach",
 		needs: operator.Read, result: operator.History{}, answer: (*Server).history,
 		parameters: []parameter{
-			{"key", text, "the business key of the transaction"},
+			{"key", text, "the business key of the transaction; the abandoned starts of sagas are then listed last, as with search"},
 			{"name", text, "its name"},
 			{"search", text, "its business key or the end of that, or a part of its name in any letter case"},
 			{"xid", text, "its XID"},
@@ -93,7 +93,7 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 	if len(pages) == 0 {
 		return own, failed(operator.CodeUnavailable, "transactions are not affected; see qiao doctor", "the history cannot be read: "+err.Error())
 	}
-	return history.Merge(pages, f.Limit), nil
+	return history.Merge(pages, &f), nil
 }
 
 // suffices reports whether other nodes have nothing to add to this node's page.
@@ -107,7 +107,8 @@ func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool
 		return f.Key == "" // an order that has just ended may still be in another node's queue
 	}
 	// Each node has a copy with its own ends and gaps. In between, an export need not wait for a node that is down.
-	return f.Cursor != "" && own.Next != "" && len(own.Items) == f.Limit && len(own.Coverage.Gaps) == 0 &&
+	// The pages of a search by key are not strictly in the order of time.
+	return f.Cursor != "" && !f.ByKey() && own.Next != "" && len(own.Items) == f.Limit && len(own.Coverage.Gaps) == 0 &&
 		own.Items[f.Limit-1].Ended.After(own.Coverage.CommittedSince) && own.Items[0].Ended.Before(s.cfg.History.Unseen().From)
 }
 

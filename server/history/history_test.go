@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -263,12 +264,68 @@ func TestNodesFillEachOthersGaps(t *testing.T) {
 		one, err1 := a.Search(t.Context(), f)
 		two, err2 := b.Search(t.Context(), f)
 		require.NoError(t, errors.Join(err1, err2))
-		page := Merge([]operator.History{one, two}, f.Limit)
-		require.NotEmpty(t, Merge([]operator.History{one}, f.Limit).Coverage.Gaps)
+		page := Merge([]operator.History{one, two}, &f)
+		require.NotEmpty(t, Merge([]operator.History{one}, &f).Coverage.Gaps)
 		require.Empty(t, page.Coverage.Gaps)
 		items, f.Cursor = append(items, page.Items...), page.Next
 	}
 	require.Len(t, items, 40)
+}
+
+// finishSaga records a saga with the key order-1.
+func (b *bench) finishSaga(id int, at int64, outcome protocol.GlobalStatus, cause string) {
+	labels := storage.Labels("").With(storage.LabelKey, "order-1").With(storage.LabelCause, cause)
+	s := storage.State{Global: storage.Global{Name: "$Saga_order", BeganAt: at, Labels: labels}}
+	b.Finished(&s, &storage.Batch{XID: fmt.Sprint("tc:1:", id), At: at, Finish: &storage.Tombstone{Outcome: outcome}})
+}
+
+func TestASearchByKeyListsAbandonedStartsLast(t *testing.T) {
+	const sagas = 12
+	a, b, at := newBench(t), newBench(t), ago(2*day)
+	var started, abandoned, byTime []string
+	for i := range sagas {
+		xid, outcome, cause := fmt.Sprint("tc:1:", i), protocol.StatusRollbacked, "the saga did not start"
+		switch i {
+		case 0, 7:
+			outcome = protocol.StatusCommitted
+			cause = ""
+		case 4:
+			cause = "sold out"
+		}
+		for _, node := range [][]*bench{{a}, {b}, {a, b}}[i%3] {
+			node.finishSaga(i, at+int64(i)*2*blockSpan, outcome, cause)
+			node.flush(false)
+		}
+		byTime = slices.Insert(byTime, 0, xid)
+		if cause == "the saga did not start" {
+			abandoned = slices.Insert(abandoned, 0, xid)
+		} else {
+			started = slices.Insert(started, 0, xid)
+		}
+	}
+	list := func(f operator.HistoryFilter) (xids []string) {
+		for range sagas {
+			one, err1 := a.Search(t.Context(), f)
+			two, err2 := b.Search(t.Context(), f)
+			require.NoError(t, errors.Join(err1, err2))
+			page := Merge([]operator.History{one, two}, &f)
+			for _, item := range page.Items {
+				xids = append(xids, item.XID)
+			}
+			f.Cursor = page.Next
+			if f.Cursor == "" {
+				return xids
+			}
+		}
+		return append(xids, "and further pages")
+	}
+	for _, limit := range []int{1, 2, 3, 4, sagas, 50} {
+		require.Equal(t, slices.Concat(started, abandoned), list(operator.HistoryFilter{Key: "order-1", Limit: limit}), limit)
+		require.Equal(t, slices.Concat(started, abandoned), list(operator.HistoryFilter{Search: "1", Limit: limit}), limit)
+		require.Equal(t, abandoned, list(operator.HistoryFilter{Key: "order-1", Cause: "did not", Limit: limit}), limit)
+		require.Equal(t, []string{"tc:1:0", "tc:1:2", "tc:1:1"}, list(operator.HistoryFilter{Key: "order-1", Until: utc(at + 6*blockSpan), Limit: limit}), limit)
+		require.Equal(t, byTime, list(operator.HistoryFilter{Limit: limit}), limit)
+	}
 }
 
 // The fixture has the orders 0 to 2 of bench.finish. It must never be rewritten.

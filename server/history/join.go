@@ -44,16 +44,17 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 			f.Timeline.Incomplete = f.Timeline.Incomplete || !complete || sizes[f.XID] > maxJoined
 		}
 	}
-	boundEvents(&s.page)
+	s.order.boundEvents(&s.page)
 }
 
 // eachLoose calls f with the loose fragments that may belong to the page, and reports whether it has read them all.
 func (s *search) eachLoose(ctx context.Context, h *History, f func(*record)) (complete bool) {
 	items, from, deadline := s.page.Items, int64(math.MaxInt64), time.Now().Add(joinTime)
+	until := int64(0)
 	for i := range items {
 		from = min(from, items[i].Began.UnixMilli()-maxSkew)
+		until = max(until, items[i].Ended.UnixMilli()+maxLate)
 	}
-	until := items[0].Ended.UnixMilli() + maxLate
 	r := archive.Range{Before: idAt(until + blockSpan + 1), Until: until, Limit: listLimit}
 	if len(items) == 1 {
 		r.Term = archive.TermOf(items[0].XID)

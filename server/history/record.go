@@ -126,6 +126,10 @@ func (r *record) uncertain() bool {
 	return r.class() == failed && r.labels.Get(storage.LabelRestored) != ""
 }
 
+func (r *record) abandoned() bool {
+	return r.class() == failed && operator.IsAbandoned(r.name, r.outcome.String(), r.cause())
+}
+
 func (r *record) services() iter.Seq[string] {
 	return storage.SplitParticipants(r.participants)
 }

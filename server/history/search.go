@@ -22,12 +22,15 @@ const (
 // search is the state of one call of Search.
 type search struct {
 	operator.HistoryFilter
-	// from is the cursor: only what is before it matches.
+	order ordering
+	// from is the cursor: only what is before it matches, and is demoted if it is.
 	from cursor
 	// floor is the last of a full page: only what is after it can enter the page.
-	floor  cursor
-	oldest [classes]int64
-	page   operator.History
+	floor cursor
+	// passedDemoted: a record has been left to the run over the demoted ones.
+	passedDemoted bool
+	oldest        [classes]int64
+	page          operator.History
 	// attached has the fragments that precede the matching records, by XID.
 	attached map[string]string
 }
@@ -46,25 +49,47 @@ func (h *History) Search(ctx context.Context, f operator.HistoryFilter) (operato
 	if err == nil {
 		err = s.run(ctx, h)
 	}
+	if err == nil && s.continuesWithDemoted() {
+		s.startAt(cursor{demoted: true, ended: endOfTime})
+		err = s.run(ctx, h)
+	}
 	if err == nil {
 		s.addTimelines(ctx, h)
 	}
 	return s.page, err
 }
 
-func newSearch(f operator.HistoryFilter, oldest [classes]int64) (s *search, err error) {
-	s = &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
+func newSearch(f operator.HistoryFilter, oldest [classes]int64) (*search, error) {
+	s := &search{HistoryFilter: f, oldest: oldest, page: operator.History{Items: []operator.Finished{}}, attached: map[string]string{}}
 	s.Key, s.Name, s.Cause = protocol.Truncate(f.Key, protocol.MaxBusinessKey), clip(f.Name), strings.ToLower(f.Cause)
-	if s.from, err = parseCursor(f.Cursor); !f.Until.IsZero() && f.Until.UnixMilli() <= s.from.ended {
-		s.from = cursor{ended: f.Until.UnixMilli()}
-	}
+	s.order = orderOf(&f)
+	s.floor = cursor{demoted: true}
 	for class := range s.oldest {
 		s.oldest[class] = max(s.oldest[class], f.Since.UnixMilli(), firstBlockID>>serialBits)
 	}
 	if f.Failed || f.Cause != "" || len(f.Statuses) > 0 && !slices.Contains(f.Statuses, protocol.StatusCommitted.String()) {
 		s.oldest[committed] = math.MaxInt64
 	}
+	from, err := parseCursor(f.Cursor)
+	s.startAt(from)
 	return s, err
+}
+
+// startAt sets where the next run begins.
+func (s *search) startAt(from cursor) {
+	if !s.Until.IsZero() && s.Until.UnixMilli() <= from.ended {
+		from = cursor{demoted: from.demoted, ended: s.Until.UnixMilli()}
+	}
+	s.from = from
+	if from.demoted {
+		s.oldest[committed] = math.MaxInt64
+	}
+}
+
+// continuesWithDemoted reports whether a run has exhausted the other records, and this page or an earlier one may have
+// passed over demoted ones.
+func (s *search) continuesWithDemoted() bool {
+	return s.order.demotes && !s.from.demoted && s.page.Next == "" && (s.passedDemoted || s.Cursor != "")
 }
 
 // run reads blocks, those with the latest records first, until no further one can change the page.
@@ -84,7 +109,7 @@ func (s *search) run(ctx context.Context, h *History) error {
 			case last < max(s.floor.ended, s.oldest[failed]), s.XID != "" && len(s.page.Items) > 0:
 				return nil
 			case i > 0 && last+1 < s.from.ended && s.XID == "" && time.Since(began) > pageTime:
-				endAt(&s.page, cursor{ended: last + 1})
+				s.order.endAt(&s.page, cursor{demoted: s.from.demoted, ended: last + 1})
 				return nil
 			case b.Class == loose, b.Class == committed && last < s.oldest[committed], !b.Filter.MayHave(r.Term):
 			default:
@@ -120,7 +145,7 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block) error {
 	if !unpack(data, func(r *record) {
 		if r.isFragment() {
 			previous = *r
-		} else if s.matches(r) {
+		} else if s.matches(r) && s.inRange(r) {
 			f := r.export()
 			if s.page.Items = append(s.page.Items, f); previous.xid == r.xid {
 				s.attached[f.XID] += strings.Clone(previous.name)
@@ -129,16 +154,22 @@ func (s *search) read(ctx context.Context, h *History, b *archive.Block) error {
 	}) {
 		s.page.Coverage.Gaps = addGap(s.page.Coverage.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))
 	}
-	if arrange(&s.page, s.Limit) {
-		s.floor = cursorOf(&s.page.Items[s.Limit-1])
+	if s.order.arrange(&s.page, s.Limit) {
+		s.floor = s.order.cursorOf(&s.page.Items[s.Limit-1])
 	}
 	return nil
 }
 
+// inRange reports whether a matching record belongs to this run, and can still enter the page.
+func (s *search) inRange(r *record) bool {
+	at := cursor{s.order.demotes && r.abandoned(), r.ended, r.xid}
+	s.passedDemoted = s.passedDemoted || at.demoted
+	return at.demoted == s.from.demoted && at.compare(s.from) < 0 && at.compare(s.floor) > 0
+}
+
 func (s *search) matches(r *record) bool {
-	at := cursor{r.ended, r.xid}
 	is := func(want, have string) bool { return want == "" || want == have }
-	return r.ended >= s.oldest[r.class()] && at.compare(s.from) < 0 && at.compare(s.floor) > 0 &&
+	return r.ended >= s.oldest[r.class()] &&
 		is(s.XID, r.xid) && is(s.Name, r.name) && is(s.Application, r.application) && is(s.Group, r.group) &&
 		(s.Resource == "" || r.labels.MayHaveResource(s.Resource)) &&
 		(s.BeganBefore.IsZero() || r.began < s.BeganBefore.UnixMilli()) &&

@@ -28,6 +28,15 @@ type Finished struct {
 	Timeline *Timeline `json:"timeline,omitempty"`
 }
 
+// Abandoned reports whether a saga's engine began the transaction and then did not start the saga, usually because another
+// one has its business key.
+func (f *Finished) Abandoned() bool { return IsAbandoned(f.Name, f.Status, f.Cause) }
+
+// IsAbandoned is Finished.Abandoned for a transaction in another form. Released engines report this cause, so it must not change.
+func IsAbandoned(name, status, cause string) bool {
+	return cause == "the saga did not start" && status == "Rollbacked" && strings.HasPrefix(name, "$Saga_")
+}
+
 // Details returns the transaction in the form of a query for its XID, without its audit records.
 func (f *Finished) Details() Details {
 	return Details{
@@ -40,7 +49,7 @@ func (f *Finished) Details() Details {
 	}
 }
 
-// History is a page of finished transactions, the latest first.
+// History is a page of finished transactions, the latest first. A search by key lists the abandoned starts of sagas last.
 type History struct {
 	Items []Finished `json:"items"`
 	// Next is the cursor of the following page; absent on the last. A page may be empty although more follow.
@@ -97,6 +106,9 @@ type HistoryFilter struct {
 	Limit  int
 	Cursor string
 }
+
+// ByKey reports whether f looks for a business key.
+func (f *HistoryFilter) ByKey() bool { return f.Key != "" || f.Search != "" }
 
 // History lists a page of the finished transactions.
 func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, err error) {
