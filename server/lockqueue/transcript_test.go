@@ -19,7 +19,7 @@ import (
 // -rewrite to write them anew.
 //
 //	reserve T rows=(1,2)   a Reservation; it waits 5000 ms, or wait=N; other-rows says that it keeps local locks
-//	register T rows=1      a registration by Qiao's SDK, which does not wait without wait=N
+//	register T rows=1      a registration by Qiao's SDK, which does not wait without wait=N; with keeps-rows it is Urgent
 //	poll T rows=1          a registration by Seata's client; keeps-rows says that it keeps them locked between polls
 //	await T rows=1         a wait for the decision of the row's holder
 //	release T              ends its reservations
@@ -101,6 +101,9 @@ func (n *node) request(t *testing.T, d *datadriven.TestData) *Waiter {
 	case d.Cmd == "poll" && d.HasArg("keeps-rows"):
 		w.Kind = Poller
 		w.LocalLocks = TheseRows
+	case d.HasArg("keeps-rows"):
+		w.Kind = Urgent
+		w.LocalLocks = TheseRows
 	case d.Cmd == "poll":
 		w.Kind = YieldingPoller
 	}
@@ -140,7 +143,7 @@ func (n *node) step(event Event) {
 			fmt.Fprintf(&n.out, "-> %s is granted\n", w.XID)
 		case Refuse:
 			fmt.Fprintf(&n.out, "-> %s is refused: %s\n", w.XID, cmp.Or(e.Reason, ConflictText(e.Held)))
-			if w.Kind == Ordinary {
+			if w.Kind.usesGrants() {
 				n.step(ReleaseHolder{XID: w.XID, Holder: w.XID})
 			}
 		case Yield:
@@ -151,7 +154,7 @@ func (n *node) step(event Event) {
 
 func (n *node) try(w *Waiter) {
 	if held := n.conflict(w); held != nil {
-		n.step(Conflict{Waiter: w, Held: held, Now: n.now})
+		n.step(Conflict{Waiter: w, Held: held, Handoff: HandoffPossible, Now: n.now})
 		return
 	}
 	if w.Kind == Reservation || w.Kind == Placeholder {

@@ -135,6 +135,15 @@ func (w *Waiter) beingTried() bool { return w.state == trying || w.state == over
 // stopWaiting makes the next conflict of w its answer. The next Tick wakes it for that.
 func (w *Waiter) stopWaiting() { w.AnswerBy = 0 }
 
+// giveWay is stopWaiting without a handoffGrace, for a request whose holder waits instead of committing.
+func (w *Waiter) giveWay() {
+	w.stopWaiting()
+	w.graced = true
+}
+
+// canRestart reports whether the caller answers a refusal by giving up its grants and local locks, and queueing again.
+func (w *Waiter) canRestart() bool { return w.Kind.usesGrants() && w.LocalLocks == NoRows }
+
 // halftime returns when half of its wait is over.
 func (w *Waiter) halftime() int64 { return (w.Since + w.AnswerBy) / 2 }
 

@@ -36,11 +36,53 @@ func (q *Queue) addWait(w *Waiter, held *storage.LockHeld, now int64) string {
 	if w.Kind.Polls() {
 		until = now + RetryWindow.Milliseconds()
 	}
-	cycle := q.graph.Add(deadlock.Wait{Waiter: w.XID, Holder: held.Holder.XID, Row: rowText(held.Key), Key: string(held.Key)}, now, until)
-	if cycle == nil {
-		return ""
+	wait := deadlock.Wait{Waiter: w.XID, Holder: held.Holder.XID, Row: rowText(held.Key), Key: string(held.Key)}
+	for {
+		cycle := q.graph.Add(wait, now, until)
+		if cycle == nil {
+			return ""
+		}
+		switch lost := q.lostGrant(cycle); {
+		case lost < 0, lost == 0 && !w.canRestart():
+			return deadlock.Describe(cycle)
+		case lost == 0:
+			w.giveWay()
+			return ""
+		case until <= now: // w does not wait, so nobody has to give way
+			return ""
+		default:
+			q.interrupt(cycle[lost]) // w may close other cycles, too
+		}
 	}
-	return deadlock.Describe(cycle)
+}
+
+// lostGrant returns the index of the first wait of a cycle whose transaction is waited for because of a grant, while it
+// waits for a row that it was granted and another has locked. It returns -1 if there is none.
+//
+// That transaction has to give way. Any other victim would fail for the sake of a grant that cannot be used.
+func (q *Queue) lostGrant(cycle []deadlock.Wait) int {
+	previous := cycle[len(cycle)-1]
+	for i, wait := range cycle {
+		if q.hasGrant(wait.Waiter, storage.RowKey(wait.Key)) && q.hasGrant(wait.Waiter, storage.RowKey(previous.Key)) {
+			return i
+		}
+		previous = wait
+	}
+	return -1
+}
+
+// interrupt takes a wait out of the graph, and gives its requests a last try.
+func (q *Queue) interrupt(wait deadlock.Wait) {
+	q.graph.End(wait.Waiter, wait.Key)
+	for _, w := range q.of[wait.Waiter] {
+		if w.state == granted || w.waitedAt != storage.RowKey(wait.Key) {
+			continue
+		}
+		w.giveWay()
+		if !w.beingTried() {
+			q.wake(w)
+		}
+	}
 }
 
 // awaitDecision records an optional wait, unless another transaction could fail because of it.
