@@ -269,9 +269,13 @@ func (q *Queue) ahead(w *Waiter) (row storage.RowKey, xid string) {
 			continue
 		}
 		own := w.XID != "" && (head.XID == w.XID || head.blocker == w.XID || q.hasGrant(w.XID, row))
-		if !own {
-			return row, cmp.Or(head.blocker, head.XID)
+		if own {
+			continue
 		}
+		if head.state == blocked { // else its blocker may have released the row
+			return row, head.blocker
+		}
+		return row, head.XID
 	}
 	return "", ""
 }

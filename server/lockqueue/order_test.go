@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -213,4 +214,27 @@ func TestATransactionThatIsWaitedForPassesTheQueue(t *testing.T) {
 	require.Empty(t, q.Refused(middle, "holder"))
 	require.Empty(t, q.Add(&Waiter{XID: "bystander", Rows: []storage.RowKey{"free"}}))
 	require.Len(t, q.Add(&Waiter{XID: "holder", Rows: []storage.RowKey{"free"}}), 1)
+}
+
+// The head of a line that is being tried again waits for nobody, so no cycle leads through the one that it waited for.
+func TestAReleasedGrantClosesNoCycle(t *testing.T) {
+	q, row := New(), storage.NewRowKey("db", "t", "1")
+	reservation := func(xid string, answerBy int64) *Waiter {
+		return &Waiter{Kind: Reservation, XID: xid, Holder: xid, Rows: []storage.RowKey{row}, AnswerBy: answerBy}
+	}
+	q.Step(Adopt{Waiter: reservation("b", 5000), Granted: true})
+	head := reservation("c", 5000)
+	q.Step(Enqueue{Waiter: head})
+	q.Step(Resume{Waiter: head, Now: 1})
+	require.Equal(t, "b", head.blocker)
+
+	// a has locked the row first. b's registration is refused, and its wait stays in the graph in case it asks again.
+	locked := &storage.LockHeld{Key: row, Holder: storage.Lock{XID: "a", BranchID: 1, Status: protocol.StatusBegin}}
+	q.Step(Conflict{Waiter: &Waiter{Kind: Poller, XID: "b", Rows: []storage.RowKey{row}}, Held: locked, Now: 1})
+	q.Step(ReleaseHolder{XID: "b", Holder: "b"})
+	require.True(t, head.beingTried())
+
+	again := reservation("a", 0)
+	effects := q.Step(Arrive{Waiter: again, Always: true, Now: 2})
+	require.Equal(t, []Effect{{Action: Refuse, Waiter: again, Held: reservedBy(row, "c")}}, effects)
 }
