@@ -341,6 +341,36 @@ spec:
       for: 10m
       labels:
         severity: warning
+    - alert: QiaoPhaseTwoFails
+      annotations:
+        remedy: qiao doctor names the service and its error; start or repair that service
+          or its database
+        summary: a commit or rollback has been failing for {{ $value | humanizeDuration
+          }}, so its transaction is half applied
+      expr: max by (namespace, job) (max_over_time(qiao_transactions_failing_age_seconds[2m]))
+        > 240
+      labels:
+        severity: critical
+    - alert: QiaoNoServer
+      annotations:
+        remedy: start the server and see its log; if it was removed on purpose, silence
+          this alert for a day
+        summary: no server of {{ $labels.job }} is running or reachable, so no transaction
+          begins or ends
+      expr: group by (namespace, job) (last_over_time(qiao_store_ready[1d])) unless
+        group by (namespace, job) (qiao_store_ready)
+      for: 1m
+      labels:
+        severity: critical
+    - alert: QiaoServerDown
+      annotations:
+        remedy: start it and see its log, or remove it from the targets of Prometheus
+        summary: the server {{ $labels.instance }} does not answer
+      expr: up == 0 and on (namespace, job, instance) (last_over_time(qiao_store_ready[1d])
+        or ALERTS{alertname="QiaoServerDown"})
+      for: 5m
+      labels:
+        severity: warning
     - alert: QiaoStoreNotReady
       annotations:
         remedy: see the log of the server, then the disk, the database or Redis
@@ -439,6 +469,89 @@ spec:
       expr: sum by (namespace, job) (increase(qiao_requests_overloaded_total[5m]) +
         increase(qiao_connections_refused_total[5m])) > 0
       for: 5m
+      labels:
+        severity: warning
+  - name: qiao-applications
+    rules:
+    - alert: QiaoBranchesFail
+      annotations:
+        remedy: the log of the application has the error; repair the confirm, the cancel
+          or the database
+        summary: commits or rollbacks of {{ $labels.resource }} have been failing for
+          {{ $value | humanizeDuration }}
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="phase-two"})
+        > 240
+      labels:
+        severity: warning
+    - alert: QiaoSagaLogFails
+      annotations:
+        remedy: repair the database of the saga log; qiao doctor --dsn names its error,
+          or a session that holds locks
+        summary: the saga log of {{ $labels.resource }} has been failing or hanging
+          for {{ $value | humanizeDuration }}, so its sagas stand still
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-log"})
+        > 120
+      labels:
+        severity: critical
+    - alert: QiaoSagaCompensationFails
+      annotations:
+        remedy: the log of the application and qiao doctor name the step; repair its
+          service, and without a coordinator call Compensate
+        summary: a saga of {{ $labels.resource }} has been half undone for {{ $value
+          | humanizeDuration }}, because a compensation fails
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-compensation"})
+        > 240
+      labels:
+        severity: critical
+    - alert: QiaoSagasUnowned
+      annotations:
+        remedy: deploy a replica that has their code, or kill a frozen one; qiao doctor
+          --dsn names a session that holds locks
+        summary: no replica has run some sagas of {{ $labels.resource }} for {{ $value
+          | humanizeDuration }}
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-unowned"})
+        > 180
+      for: 1m
+      labels:
+        severity: critical
+    - alert: QiaoSagaEndsUnreported
+      annotations:
+        remedy: start the coordinator, or let the application reach it; the reports
+          are then repeated
+        summary: the coordinator has not learned for {{ $value | humanizeDuration }}
+          how sagas of {{ $labels.resource }} have ended
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-report"})
+        > 240
+      labels:
+        severity: warning
+    - alert: QiaoMessagesUnsent
+      annotations:
+        remedy: start a relay, or repair the broker or the database; the log of the
+          relay has the error
+        summary: a message in the outbox of {{ $labels.resource }} has been due for
+          {{ $value | humanizeDuration }}, or the outbox cannot be read
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="outbox"})
+        > 300
+      labels:
+        severity: critical
+    - alert: QiaoMessagesSetAside
+      annotations:
+        remedy: qiao doctor --dsn shows why; remove the cause, then call Outbox.Retry
+          or Outbox.Discard
+        summary: '{{ $value }} messages in the outbox of {{ $labels.resource }} are
+          not retried any more'
+      expr: max by (namespace, job, exported_job, resource) (qiao_backlog_size{kind="outbox-set-aside"})
+        > 0
+      labels:
+        severity: warning
+    - alert: QiaoOtherBacklog
+      annotations:
+        remedy: see the log of the application; update these rules, or drop the target
+          label "kind"
+        summary: work of an application has been unfinished for {{ $value | humanizeDuration
+          }}
+      expr: max by (namespace, job, exported_job, resource, kind, exported_kind) (qiao_backlog_age_seconds{kind!~"phase-two|saga-(log|compensation|unowned|report)|outbox|outbox-set-aside"})
+        > 600
       labels:
         severity: warning
 ---

@@ -1,6 +1,6 @@
-# Alert rules of Prometheus for qiao server. The expressions assume that all servers of one
-# installation have the same labels "job" and, if any, "namespace".
-# Check them with: promtool test rules alerts_test.yml
+# Alert rules of Prometheus for qiao server and for applications that use the SDK. The expressions assume that
+# all servers of one installation have the same labels "job" and, if any, "namespace".
+# Check them with: promtool test rules alerts_test.yml alerts_days_test.yml
 groups:
   - name: qiao
     rules:
@@ -25,6 +25,33 @@ groups:
         annotations:
           summary: 'decided transactions wait for a service that does not carry out its orders'
           remedy: 'qiao doctor'
+      # The range bridges a restart, and the moment in which a transaction passes from one node to another.
+      - alert: QiaoPhaseTwoFails
+        expr: max by (namespace, job) (max_over_time(qiao_transactions_failing_age_seconds[2m])) > 240
+        labels: {severity: critical}
+        annotations:
+          summary: 'a commit or rollback has been failing for {{ $value | humanizeDuration }}, so its transaction is half applied'
+          remedy: 'qiao doctor names the service and its error; start or repair that service or its database'
+      # Servers are known by their own metrics, because "up" is the same for all jobs and vanishes with its target.
+      - alert: QiaoNoServer
+        expr: >-
+          group by (namespace, job) (last_over_time(qiao_store_ready[1d]))
+          unless group by (namespace, job) (qiao_store_ready)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'no server of {{ $labels.job }} is running or reachable, so no transaction begins or ends'
+          remedy: 'start the server and see its log; if it was removed on purpose, silence this alert for a day'
+      # ALERTS keeps it firing after the first day.
+      - alert: QiaoServerDown
+        expr: >-
+          up == 0 and on (namespace, job, instance)
+          (last_over_time(qiao_store_ready[1d]) or ALERTS{alertname="QiaoServerDown"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the server {{ $labels.instance }} does not answer'
+          remedy: 'start it and see its log, or remove it from the targets of Prometheus'
       - alert: QiaoStoreNotReady
         expr: qiao_store_ready == 0
         for: 30s
@@ -111,3 +138,60 @@ groups:
         annotations:
           summary: 'the server refuses requests or connections, as there are too many'
           remedy: 'see max-requests and max-connections in docs/configuration.md'
+  # The SDK's gauges, as applications export them. "job" is the application's; behind an OpenTelemetry Collector that may
+  # be "exported_job". Replicas report the same outbox and the same saga log, so the rules take the maximum.
+  - name: qiao-applications
+    rules:
+      - alert: QiaoBranchesFail
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="phase-two"}) > 240
+        labels: {severity: warning}
+        annotations:
+          summary: 'commits or rollbacks of {{ $labels.resource }} have been failing for {{ $value | humanizeDuration }}'
+          remedy: 'the log of the application has the error; repair the confirm, the cancel or the database'
+      - alert: QiaoSagaLogFails
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-log"}) > 120
+        labels: {severity: critical}
+        annotations:
+          summary: 'the saga log of {{ $labels.resource }} has been failing or hanging for {{ $value | humanizeDuration }}, so its sagas stand still'
+          remedy: 'repair the database of the saga log; qiao doctor --dsn names its error, or a session that holds locks'
+      - alert: QiaoSagaCompensationFails
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-compensation"}) > 240
+        labels: {severity: critical}
+        annotations:
+          summary: 'a saga of {{ $labels.resource }} has been half undone for {{ $value | humanizeDuration }}, because a compensation fails'
+          remedy: 'the log of the application and qiao doctor name the step; repair its service, and without a coordinator call Compensate'
+      # After an outage of the log all leases have expired. "for" gives the replicas time to renew them.
+      - alert: QiaoSagasUnowned
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-unowned"}) > 180
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: 'no replica has run some sagas of {{ $labels.resource }} for {{ $value | humanizeDuration }}'
+          remedy: 'deploy a replica that has their code, or kill a frozen one; qiao doctor --dsn names a session that holds locks'
+      - alert: QiaoSagaEndsUnreported
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="saga-report"}) > 240
+        labels: {severity: warning}
+        annotations:
+          summary: 'the coordinator has not learned for {{ $value | humanizeDuration }} how sagas of {{ $labels.resource }} have ended'
+          remedy: 'start the coordinator, or let the application reach it; the reports are then repeated'
+      - alert: QiaoMessagesUnsent
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_age_seconds{kind="outbox"}) > 300
+        labels: {severity: critical}
+        annotations:
+          summary: 'a message in the outbox of {{ $labels.resource }} has been due for {{ $value | humanizeDuration }}, or the outbox cannot be read'
+          remedy: 'start a relay, or repair the broker or the database; the log of the relay has the error'
+      - alert: QiaoMessagesSetAside
+        expr: max by (namespace, job, exported_job, resource) (qiao_backlog_size{kind="outbox-set-aside"}) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value }} messages in the outbox of {{ $labels.resource }} are not retried any more'
+          remedy: 'qiao doctor --dsn shows why; remove the cause, then call Outbox.Retry or Outbox.Discard'
+      # For the kinds of a later SDK, and for a target whose own label "kind" has displaced ours.
+      - alert: QiaoOtherBacklog
+        expr: >-
+          max by (namespace, job, exported_job, resource, kind, exported_kind)
+          (qiao_backlog_age_seconds{kind!~"phase-two|saga-(log|compensation|unowned|report)|outbox|outbox-set-aside"}) > 600
+        labels: {severity: warning}
+        annotations:
+          summary: 'work of an application has been unfinished for {{ $value | humanizeDuration }}'
+          remedy: 'see the log of the application; update these rules, or drop the target label "kind"'

@@ -118,3 +118,47 @@ tests:
             exp_annotations:
               summary: 'decided transactions wait for a service that does not carry out its orders'
               remedy: 'qiao doctor'
+  # test/alerts has the incidents on real metrics. Here are the cases that need other jobs.
+  - interval: 1m
+    input_series:
+      # Service discovery has dropped the only server of one namespace.
+      - {series: 'qiao_store_ready{job="pods", namespace="shop", instance="a"}', values: '1x5 stale'}
+      - {series: 'up{job="pods", namespace="shop", instance="a"}', values: '1x5 stale'}
+      # In another, a server was replaced.
+      - {series: 'qiao_store_ready{job="pods", namespace="staging", instance="b"}', values: '1x5 stale'}
+      - {series: 'qiao_store_ready{job="pods", namespace="staging", instance="c"}', values: '_x6 1x20'}
+      # Other programs, some of them down.
+      - {series: 'up{job="pods", namespace="shop", instance="web"}', values: '1x26'}
+      - {series: 'up{job="pods", namespace="staging", instance="web"}', values: '0x26'}
+      - {series: 'up{job="redis", instance="r"}', values: '0x26'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: QiaoNoServer, exp_alerts: []}
+      - {eval_time: 20m, alertname: QiaoServerDown, exp_alerts: []}
+      - eval_time: 20m
+        alertname: QiaoNoServer
+        exp_alerts:
+          - exp_labels: {job: pods, namespace: shop, severity: critical}
+            exp_annotations:
+              summary: 'no server of pods is running or reachable, so no transaction begins or ends'
+              remedy: 'start the server and see its log; if it was removed on purpose, silence this alert for a day'
+  - interval: 1m
+    input_series:
+      # Two relays report one table, through a collector.
+      - {series: 'qiao_backlog_size{job="otel", exported_job="shop", exported_instance="a", kind="outbox-set-aside", resource="db"}', values: '3x15'}
+      - {series: 'qiao_backlog_size{job="otel", exported_job="shop", exported_instance="b", kind="outbox-set-aside", resource="db"}', values: '3x15'}
+      - {series: 'qiao_backlog_age_seconds{job="pods", kind="web", exported_kind="saga-log", resource="shop"}', values: '0+60x15'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: QiaoMessagesSetAside
+        exp_alerts:
+          - exp_labels: {job: otel, exported_job: shop, resource: db, severity: warning}
+            exp_annotations:
+              summary: '3 messages in the outbox of db are not retried any more'
+              remedy: 'qiao doctor --dsn shows why; remove the cause, then call Outbox.Retry or Outbox.Discard'
+      - eval_time: 12m
+        alertname: QiaoOtherBacklog
+        exp_alerts:
+          - exp_labels: {job: pods, kind: web, exported_kind: saga-log, resource: shop, severity: warning}
+            exp_annotations:
+              summary: 'work of an application has been unfinished for 12m 0s'
+              remedy: 'see the log of the application; update these rules, or drop the target label "kind"'

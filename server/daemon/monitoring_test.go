@@ -76,8 +76,11 @@ func alertRules(t *testing.T) []alertRule {
 		Groups []struct{ Rules []alertRule }
 	}
 	require.NoError(t, yaml.Unmarshal(text, &file))
-	require.Len(t, file.Groups, 1)
-	return file.Groups[0].Rules
+	var all []alertRule
+	for _, group := range file.Groups {
+		all = append(all, group.Rules...)
+	}
+	return all
 }
 
 // The documentation lists every metric with its alerts, and alerts and dashboard use only
@@ -92,7 +95,7 @@ func TestDocumentationListsAllMetrics(t *testing.T) {
 	alerts := alertRules(t)
 	var table strings.Builder
 	table.WriteString("| Metric | What it tells | Alert |\n|---|---|---|\n")
-	known := map[string]bool{}
+	known := map[string]bool{"qiao_backlog_size": true, "qiao_backlog_age_seconds": true} // the SDK's; test/alerts checks them
 	for _, m := range all {
 		known[m.name] = true
 		var of []string
@@ -163,7 +166,7 @@ func TestPrometheusTakesTheRules(t *testing.T) {
 		out, err := cmd.CombinedOutput()
 		require.NoError(t, err, "%s", out)
 	}
-	check(monitoring, "test", "rules", "alerts_test.yml")
+	check(monitoring, "test", "rules", "alerts_test.yml", "alerts_days_test.yml")
 
 	// As rules of their own the dashboard's queries are checked, too; Grafana puts in the variables.
 	type record struct{ Record, Expr string }
@@ -181,9 +184,19 @@ func TestPrometheusTakesTheRules(t *testing.T) {
 
 func TestMonitoringKeepsNamespacesApart(t *testing.T) {
 	for _, a := range alertRules(t) {
-		require.Equal(t, strings.Count(a.Expr, "job"), strings.Count(a.Expr, "namespace, job"), a.Alert)
+		jobs := strings.Count(a.Expr, "job") - strings.Count(a.Expr, "exported_job")
+		require.Equal(t, jobs, strings.Count(a.Expr, "namespace, job"), a.Alert)
 	}
 	for title, query := range dashboardQueries(t) {
 		require.Equal(t, strings.Count(query, "$job"), strings.Count(query, "$namespace"), title)
+	}
+}
+
+func TestEveryAlertNamesItsRemedy(t *testing.T) {
+	page, err := os.ReadFile("../../docs/monitoring.md")
+	require.NoError(t, err)
+	for _, a := range alertRules(t) {
+		require.NotEmpty(t, a.Annotations.Remedy, a.Alert)
+		require.Contains(t, string(page), "`"+a.Alert+"`")
 	}
 }
