@@ -271,6 +271,9 @@ func Packages() []Package {
 		{"internal/testing/testenv", false, "starts real databases and other servers for tests", []string{"internal/child", "internal/certs"}},
 		{"internal/testing/relay", false, "observes, drops and delays messages between clients and a coordinator, for tests",
 			[]string{"protocol/native", "protocol/frame"}},
+		{"internal/testing/bubble", false, "a coordinator, clients and SQLite with faults in virtual time, for tests",
+			[]string{"client", "server/api", "server/gateway", "storage/memory"}},
+		{"test/alerts", false, "tests the shipped alert rules on the real metrics of incidents; a module of its own", nil},
 		{"test/javaclient", false, "tests with unmodified Java Seata clients, one of them a Spring Boot service", nil},
 		{"internal/testing/javapeer", false, "runs Java programs with a Seata client, for tests", []string{"internal/testing/testenv"}},
 		{"test/compat", false, "runs Java clients of eight versions on our coordinator and on Java's; generates docs/compatibility.md", nil},
@@ -374,7 +377,7 @@ func Packages() []Package {
 		{"cmd/qiao/internal/failover", false, "sends the requests of commands to a server of a list that answers", []string{"server/operator"}},
 		{"cmd/qiao/internal/display", false, "formats texts and durations for a terminal", nil},
 		{"cmd/qiao/internal/doctor", false, "the checks of qiao doctor",
-			[]string{"server/daemon", "datasource", "cmd/qiao/internal/dbcheck", "cmd/qiao/internal/display"}},
+			[]string{"server/daemon", "datasource", "outbox", "saga/sagalog", "cmd/qiao/internal/dbcheck", "cmd/qiao/internal/display"}},
 		{"cmd/qiao/internal/dbcheck", false, "inspects a service's database for qiao doctor", []string{"datasource"}},
 		{"cmd/qiao", false, "wires the parts together, with a file for each subcommand", []string{"*"}},
 	}

@@ -35,6 +35,8 @@ func (d *doctor) checkDatabase(ctx context.Context) {
 	d.checkAT(ctx, db)
 	d.checkLocks(ctx, db)
 	d.checkPrepared(ctx, db)
+	d.checkOutbox(ctx, db)
+	d.checkSagaLog(ctx, db)
 	if dialect, known := dialects[d.Driver]; known {
 		found, err := dbcheck.Durability(ctx, db, dialect)
 		d.notes("durability", found, err, "it syncs its commits, and no asynchronous replica is connected")
@@ -95,11 +97,15 @@ func (d *doctor) notes(check string, found []dbcheck.Finding, err error, fine st
 // knows reports whether the server has a transaction or its outcome.
 func (d *doctor) knows(ctx context.Context, x string) (bool, error) {
 	_, err := d.Client.Transaction(ctx, x)
-	var answered *operator.Error
-	if errors.As(err, &answered) && answered.Code == operator.CodeNotFound {
+	if isNotFound(err) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+func isNotFound(err error) bool {
+	var answered *operator.Error
+	return errors.As(err, &answered) && answered.Code == operator.CodeNotFound
 }
 
 // readOnly reports whether a database refuses all writes. One that does not say so takes them.
@@ -213,9 +219,8 @@ func (d *doctor) checkPrepared(ctx context.Context, db *sql.DB) {
 // remedyFor says how to end a prepared branch whose transaction is not open, and nothing of others.
 func (d *doctor) remedyFor(ctx context.Context, b *datasource.PreparedBranch) string {
 	t, err := d.Client.Transaction(ctx, b.XID)
-	var answered *operator.Error
 	switch {
-	case err != nil && !(errors.As(err, &answered) && answered.Code == operator.CodeNotFound), err == nil && t.Phase != operator.Ended:
+	case err != nil && !isNotFound(err), err == nil && t.Phase != operator.Ended:
 		return ""
 	case t.Status == protocol.StatusCommitted.String():
 		return "the transaction was committed, so: " + b.Commit

@@ -57,6 +57,9 @@ func (d *doctor) checkServers(ctx context.Context) {
 		d.problem("cluster", "this node knows of no leader, without which nothing is decided, and nobody knows which transactions wait", leaderlessRemedy)
 		return
 	}
+	if o.Open > 0 {
+		d.checkSagas(ctx)
+	}
 	if !stuck {
 		found := fmt.Sprintf("%d are open, and none waits for a service or an operator", o.Open)
 		if o.Oldest != nil {

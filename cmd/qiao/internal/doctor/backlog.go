@@ -1,0 +1,108 @@
+package doctor
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"time"
+
+	"github.com/qiao-tx/qiao/cmd/qiao/internal/display"
+	"github.com/qiao-tx/qiao/internal/backlog"
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+	"github.com/qiao-tx/qiao/outbox"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+const (
+	// stuckAfter is how long work in a service's database may be overdue. Deploys and takeovers take less.
+	stuckAfter = 5 * time.Minute
+	// backlogTimeout bounds the reads of one check, as another session may have locked its tables.
+	backlogTimeout = 20 * time.Second
+)
+
+func isStuck(since time.Time) bool { return !since.IsZero() && time.Since(since) >= stuckAfter }
+
+func (d *doctor) noteUnread(check string, err error) {
+	d.note(check, "unknown, because it cannot be read: "+err.Error(), "if the service has one, run this again with the service's user in --dsn")
+}
+
+// checkOutbox reports messages that are overdue or set aside. It says nothing of a database without an outbox.
+func (d *doctor) checkOutbox(ctx context.Context, db *sql.DB) {
+	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
+	defer cancel()
+	box, err := outbox.Open(ctx, db, d.Driver)
+	if sqlerr.NoTable(err) {
+		return
+	}
+	var all outbox.Backlog
+	if err == nil {
+		all, err = box.Backlog(ctx)
+	}
+	if err != nil {
+		d.noteUnread("outbox", err)
+		return
+	}
+	switch dueSince := oldestDue(ctx); {
+	case isStuck(dueSince):
+		d.problem("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest has been due for %s", all.Waiting+all.Overdue, display.Since(dueSince)),
+			"start a relay, or repair the broker; the relay's log and the column qiao_outbox.last_error have the error")
+	case isStuck(all.Oldest):
+		d.note("outbox", fmt.Sprintf("messages that are not sent: %d; the oldest was put %s ago, and may wait for its global transaction", all.Waiting, display.Since(all.Oldest)),
+			"`qiao tx list --older-than 5m` lists the transactions that take so long")
+	case all.SetAside == 0:
+		d.fine("outbox", "no message is overdue or set aside")
+	}
+	if all.SetAside > 0 {
+		d.problem("outbox", fmt.Sprintf("messages that are set aside, and not retried: %d%s", all.SetAside, describeSetAside(ctx, box)),
+			"remove the cause, then call Outbox.Retry or Outbox.Discard; docs/messages.md has the same in SQL")
+	}
+}
+
+// oldestDue returns what the alert goes by: the metric of the outbox that this process has opened. Unlike
+// Outbox.Backlog, it leaves out the messages whose global transaction has not ended.
+func oldestDue(ctx context.Context) (since time.Time) {
+	for _, s := range backlog.Collect(ctx) {
+		if s.Kind == backlog.Outbox {
+			since = backlog.Earlier(since, s.Oldest)
+		}
+	}
+	return since
+}
+
+func describeSetAside(ctx context.Context, box *outbox.Outbox) string {
+	first, err := box.SetAside(ctx, 1)
+	if err != nil || len(first) == 0 {
+		return ""
+	}
+	m := &first[0]
+	return fmt.Sprintf("; the oldest is %s of the topic %s, put %s ago: %s", m.ID, m.Topic, display.Since(m.Created), clip.EllipsisRunes(m.LastError, 400))
+}
+
+// checkSagaLog reports sagas that no replica runs, and ends that the coordinator lacks. It says nothing of a database
+// without a saga log.
+func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
+	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
+	defer cancel()
+	b, err := sagalog.ReadBacklog(ctx, sagalog.Config{DB: db})
+	if sqlerr.NoTable(err) {
+		return
+	}
+	if err != nil {
+		d.noteUnread("saga log", err)
+		return
+	}
+	unowned := isStuck(b.UnownedSince)
+	if unowned {
+		d.problem("saga log", fmt.Sprintf("sagas that no replica runs: %d, some of them for %s", b.Unowned, display.Since(b.UnownedSince)),
+			"start a replica that has their code and calls Recover; if a replica is frozen, kill it or end its session in the database")
+	}
+	unreported := isStuck(b.UnreportedSince)
+	if unreported {
+		d.note("saga log", fmt.Sprintf("sagas whose end the coordinator has not learned: %d; one ended %s ago", b.Unreported, display.Since(b.UnreportedSince)),
+			"start the coordinator and a replica that can reach it; the reports are then repeated")
+	}
+	if !unowned && !unreported {
+		d.fine("saga log", "no saga has waited long for a replica, or for the report of its end")
+	}
+}

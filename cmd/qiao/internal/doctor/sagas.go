@@ -1,0 +1,128 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/server/operator"
+)
+
+// The sample of open sagas about which applications are asked. Each question reads a saga's log in every replica.
+const (
+	sampleSize = 3
+	// minSampleAge leaves out the sagas that a short outage has only delayed.
+	minSampleAge = time.Minute
+	// maxSamplePages bounds the search among the transactions of other applications.
+	maxSamplePages = 10
+	// maxSampling is how many applications are asked at once.
+	maxSampling = 8
+)
+
+// sagaEngine names the processes that share a saga log.
+type sagaEngine struct{ application, group string }
+
+// checkSagas reports the applications that cannot read their open sagas. To the server those sagas look like ones that wait.
+func (d *doctor) checkSagas(ctx context.Context) {
+	services, err := d.Client.Services(ctx)
+	if err != nil {
+		d.note("sagas", "it is unknown whether applications can read their sagas: "+err.Error(), "run the command again")
+		return
+	}
+	for some := range slices.Chunk(sagaEngines(services.Items), maxSampling) {
+		samples := make([]sagaSample, len(some))
+		var all sync.WaitGroup
+		for i, engine := range some {
+			all.Go(func() { samples[i] = d.sampleSagas(ctx, engine) })
+		}
+		all.Wait()
+		for i, engine := range some {
+			d.reportSample(engine, samples[i])
+		}
+	}
+}
+
+func sagaEngines(services []operator.Service) (engines []sagaEngine) {
+	for _, s := range services {
+		engine := sagaEngine{s.Application, s.Group}
+		if slices.Contains(s.Resources, s.Application+"#"+s.Group) && !slices.Contains(engines, engine) {
+			engines = append(engines, engine)
+		}
+	}
+	return engines
+}
+
+// sagaSample is what an application has said about some of its sagas.
+type sagaSample struct {
+	asked      int
+	unreadable []operator.Details
+	// err is the server's.
+	err error
+}
+
+func (d *doctor) sampleSagas(ctx context.Context, engine sagaEngine) (s sagaSample) {
+	xids, err := d.openSagas(ctx, engine)
+	if err != nil {
+		return sagaSample{err: err}
+	}
+	for _, x := range xids {
+		details, err := d.Client.Transaction(ctx, x)
+		if isNotFound(err) {
+			continue // it has just ended
+		}
+		if err != nil {
+			return sagaSample{err: err}
+		}
+		s.asked++
+		if details.InquiryError != "" {
+			s.unreadable = append(s.unreadable, details)
+		}
+	}
+	return s
+}
+
+func (d *doctor) openSagas(ctx context.Context, engine sagaEngine) (xids []string, err error) {
+	filter := operator.Filter{
+		Application: engine.application, Group: engine.group, OlderThan: minSampleAge,
+		Statuses: []string{protocol.StatusBegin.String(), protocol.StatusCommitRetrying.String()},
+	}
+	for range maxSamplePages {
+		page, err := d.Client.Transactions(ctx, filter)
+		if err != nil {
+			return nil, err
+		}
+		for _, t := range page.Items {
+			if strings.HasPrefix(t.Name, "$Saga_") {
+				xids = append(xids, t.XID)
+			}
+		}
+		if len(xids) >= sampleSize || page.Next == "" {
+			break
+		}
+		filter.Cursor = page.Next
+	}
+	return xids[:min(len(xids), sampleSize)], nil
+}
+
+func (d *doctor) reportSample(engine sagaEngine, s sagaSample) {
+	if s.err != nil {
+		d.note("sagas", fmt.Sprintf("it is unknown whether %s can read its sagas: %v", engine.application, s.err), "run the command again")
+		return
+	}
+	if len(s.unreadable) == 0 {
+		return
+	}
+	first := &s.unreadable[0]
+	found := fmt.Sprintf("%s cannot read %d of the %d open sagas that it was asked about, such as %s: %s",
+		engine.application, len(s.unreadable), s.asked, first.XID, clip.EllipsisRunes(first.InquiryError, 400))
+	report := d.note
+	if len(s.unreadable) == s.asked {
+		report = d.problem
+	}
+	report("sagas", found, "repair the database of its saga log, or restart its processes if they hang; `qiao doctor --dsn '…'` checks that database")
+}

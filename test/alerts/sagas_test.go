@@ -1,0 +1,173 @@
+package alerts
+
+import (
+	"testing"
+	"time"
+)
+
+var (
+	logFails          = alert{"QiaoSagaLogFails", "shop", "repair the database of the saga log"}
+	unowned           = alert{"QiaoSagasUnowned", "shop", "deploy a replica that has their code, or kill a frozen one"}
+	unreported        = alert{"QiaoSagaEndsUnreported", "shop", "start the coordinator"}
+	compensationFails = alert{"QiaoSagaCompensationFails", "shop", "repair its service"}
+	// sagaFails is the resource manager's view of a saga whose commit or rollback fails.
+	sagaFails = alert{"QiaoBranchesFail", "shop#default_tx_group", "the log of the application has the error"}
+)
+
+func TestCompensationsFail(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		r := w.startReplica("a", s)
+		s.release.broken.Store(true)
+		w.signal(r, w.startSagas(r, s), false)
+		w.expect(phaseTwoFails, sagaFails, compensationFails)
+		s.release.broken.Store(false)
+		w.settle()
+	})
+}
+
+func TestStepIsRetriedInVain(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		r := w.startReplica("a", s)
+		s.reserve.broken.Store(true)
+		ids := w.startSagas(r, s)
+		w.expect(phaseTwoFails, sagaFails)
+		s.reserve.broken.Store(false)
+		w.pass(time.Minute)
+		w.settle()
+		w.requireStatus(ids, "CommitRetrying") // they wait now
+	})
+}
+
+func TestLogIsDown(t *testing.T) {
+	for name, fault := range map[string]func(*replica){
+		"it fails": func(r *replica) { r.pool.Fail("") },
+		"it hangs": func(r *replica) { r.pool.Hang() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			run(t, func(w *world) {
+				s := newShipping()
+				r := w.startReplica("a", s)
+				w.startSagas(r, s)
+				fault(r)
+				w.expect(logFails)
+				r.pool.Heal()
+				w.pass(2 * time.Minute)
+			})
+		})
+	}
+}
+
+// lockTimeout is PostgreSQL's error after lock_timeout.
+type lockTimeout struct{}
+
+func (lockTimeout) Error() string    { return "lock timeout" }
+func (lockTimeout) SQLState() string { return "55P03" }
+
+// A replica that is frozen inside a write neither releases its sagas nor is scraped, and its locks stop their takeover.
+// Package sagalog tests those locks on real databases; here the statement that would meet them fails.
+func TestFrozenReplicaKeepsItsSagas(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		frozen := w.startReplica("a", s)
+		healthy := w.startReplica("b", s)
+		w.startSagas(frozen, s)
+		healthy.pool.FailWith("UPDATE qiao_saga_node SET epoch", lockTimeout{})
+		frozen.pool.Fail("")
+		frozen.stop()
+		w.expect(unowned)
+		healthy.pool.Heal()
+		w.pass(2 * time.Minute)
+	})
+}
+
+func TestNoReplicaHasTheCode(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		old := w.startReplica("a", s)
+		w.startSagas(old, s)
+		w.startReplica("b")
+		old.stop()
+		w.expect(unowned)
+		w.startReplica("c", s)
+		w.pass(2 * time.Minute)
+	})
+}
+
+func TestCoordinatorIsDownWhileSagasEnd(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		r := w.startReplica("a", s)
+		ids := w.startSagas(r, s)
+		w.server.Stop()
+		w.signal(r, ids, true)
+		w.expect(noServer, serverDown, unreported)
+		w.server.Start()
+		w.pass(2 * time.Minute)
+		w.requireStatus(ids, "Committed")
+	})
+}
+
+func TestCompensationsFailWhileTheCoordinatorIsDown(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		r := w.startReplica("a", s)
+		ids := w.startSagas(r, s)
+		w.server.Stop()
+		s.release.broken.Store(true)
+		w.signal(r, ids, false)
+		w.expect(noServer, serverDown, unreported, compensationFails)
+		s.release.broken.Store(false)
+		w.server.Start()
+		w.pass(2 * time.Minute)
+		w.requireStatus(ids, "Rollbacked")
+	})
+}
+
+// The request to undo is stored, but nobody carries it out.
+func TestRollbackOfSagasThatNoReplicaRuns(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		old := w.startReplica("a", s)
+		ids := w.startSagas(old, s)
+		w.startReplica("b")
+		old.stop()
+		w.rollBack(ids)
+		w.expect(phaseTwoFails, unowned)
+		w.startReplica("c", s)
+		w.settle()
+		w.requireStatus(ids, "Rollbacked")
+	})
+}
+
+func TestRollbackThroughAnyReplicaFiresNothing(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		ids := w.startSagas(w.startReplica("a", s), s)
+		w.startReplica("b", s)
+		w.startReplica("c", s)
+		w.rollBack(ids)
+		w.pass(time.Minute)
+		w.requireStatus(ids, "Rollbacked")
+		w.pass(5 * time.Minute)
+	})
+}
+
+// Some sagas wait at once, others after a retried commit has resumed them. A deploy moves all to another replica.
+func TestWaitingSagasFireNothing(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		first := w.startReplica("a", s)
+		waiting := w.startSagas(first, s)
+		s.reserve.broken.Store(true)
+		resumed := w.startSagas(first, s)
+		s.reserve.broken.Store(false)
+		w.startReplica("b", s)
+		w.pass(8 * time.Minute)
+		first.stop()
+		w.pass(8 * time.Minute)
+		w.requireStatus(waiting, "Begin")
+		w.requireStatus(resumed, "CommitRetrying")
+	})
+}
