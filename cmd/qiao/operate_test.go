@@ -143,6 +143,28 @@ func TestWatchingGoesOnWithoutALeader(t *testing.T) {
 	assert.Regexp(t, `^\S+  Rollbacking, .*\n\S+  Rollbacked\n$`, out)
 }
 
+// A saga that is running registers a branch for each step, also between the command's two requests.
+func TestARollbackIsNotRefusedForANewBranch(t *testing.T) {
+	t.Parallel()
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		var answer any = operator.Details{Transaction: operator.Transaction{XID: "a:1:7", Status: "Begin", Phase: operator.Open}, Revision: 1}
+		if r.Method == http.MethodPost {
+			var action operator.Action
+			assert.NoError(t, json.NewDecoder(r.Body).Decode(&action))
+			answer = operator.Details{Transaction: operator.Transaction{XID: "a:1:7", Status: "Rollbacked", Phase: operator.Ended}}
+			if action.Revision == 1 {
+				w.WriteHeader(http.StatusConflict)
+				answer = operator.Error{Message: "it has moved on"}
+			}
+		}
+		assert.NoError(t, json.NewEncoder(w).Encode(answer))
+	}))
+	t.Cleanup(s.Close)
+	out, err := command("tx", "rollback", "a:1:7", "--reason", "cancelled", "--server", s.Listener.Addr().String())
+	require.NoError(t, err)
+	assert.Contains(t, out, "Rollbacked")
+}
+
 func TestActionsNeedAReason(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{

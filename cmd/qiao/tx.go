@@ -271,7 +271,9 @@ func (a *apiFlags) act(ctx context.Context, out io.Writer, xid string, action op
 	if err != nil {
 		return err
 	}
-	action.Revision = before.Revision
+	if action.Kind != operator.Rollback || before.Phase != operator.Open { // an open one gains branches, which change nothing about that
+		action.Revision = before.Revision
+	}
 	slow := time.AfterFunc(time.Second, func() { fmt.Fprintln(os.Stderr, "the services have not answered yet; waiting for them") })
 	after, err := a.Act(ctx, xid, action)
 	slow.Stop()
