@@ -176,7 +176,7 @@ func (d *Driver) Every(ctx context.Context, interval time.Duration, f func(ctx c
 			}
 		}()
 		for more := true; more && Sleep(ctx, interval); {
-			pause.Point(ctx)
+			pause.Point(ctx, interval)
 			round, cancel := context.WithTimeout(ctx, maxRound)
 			more = f(round)
 			cancel()

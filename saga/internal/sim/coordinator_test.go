@@ -124,6 +124,11 @@ type dispatcher struct {
 }
 
 func (d dispatcher) Inquire(q ext.Inquiry, clientID string) ext.Report {
+	select {
+	case <-d.stops: // a select may have come here by chance
+		return ext.Report{}
+	default:
+	}
 	reports := make(chan ext.Report, 1)
 	d.Send(q.Resource, clientID, txn.SameApplication, q.Message(1), 5*time.Second, func(m protocol.Message, _ error) {
 		report, _ := ext.ParseReport(m)

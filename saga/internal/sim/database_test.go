@@ -141,6 +141,9 @@ func (c *connection) run(ctx context.Context, text string, args []driver.NamedVa
 
 // reach takes a request to the database.
 func (c *connection) reach(ctx context.Context, name func() string) error {
+	if err := ctx.Err(); err != nil { // without a turn, as a select may have come here by chance
+		return err
+	}
 	p := c.p
 	for p.turn(name) {
 		o := p.world.logOutage.of(p)

@@ -32,4 +32,6 @@
 //
 // A transaction of the log takes one turn, so no replica freezes inside one; saga/frozen_test.go tests that on real
 // databases. A stand-in sends the messages of package client. All replicas are of this release, and share one clock.
+// The runtime's choices in a select and its order of maps have no seed, so one world in several hundred can take more
+// than one course. If a failure does not repeat, add -count 20.
 package sim

@@ -71,10 +71,10 @@ func (p *process) turn(name func() string) bool {
 	return !p.dead()
 }
 
-// holdPoll stops a poll during a leap, even one that has nothing to read.
-func (p *process) holdPoll() {
+// holdPoll stops a poll during a leap, even one that has nothing to read. The interval tells apart those that wake together.
+func (p *process) holdPoll(interval time.Duration) {
 	if p.world.leaping.Load() {
-		p.turn(named("poll"))
+		p.turn(named("poll " + interval.String()))
 	}
 }
 

@@ -14,8 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/stretchr/testify/require"
-
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -113,6 +111,13 @@ func requireNoViolation(t *testing.T, seed uint64, result *transcript) {
 
 func TestASeedRepeats(t *testing.T) {
 	for seed := *first; seed < *first+cmp.Or(*seeds, 5); seed++ {
-		require.Equal(t, run(t, seed).trace(), run(t, seed).trace(), "seed %d", seed)
+		a, b := run(t, seed).trace(), run(t, seed).trace()
+		n := 0
+		for n < min(len(a), len(b)) && a[n] == b[n] {
+			n++
+		}
+		if n < max(len(a), len(b)) {
+			t.Errorf("seed %d: two runs differ from line %d on:\n%v\n%v", seed, n, a[n-1:min(n+1, len(a))], b[n-1:min(n+1, len(b))])
+		}
 	}
 }
