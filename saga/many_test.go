@@ -41,7 +41,9 @@ func TestManyWaitingSagas(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		assert.Less(t, b.tap.queries.Load()-before, int64(20*5), "queries while nothing happens")
 
-		shipped := func() int { return len(slices.DeleteFunc(f.called(), func(call string) bool { return call != "ship" })) }
+		shipped := func() int {
+			return len(slices.DeleteFunc(f.called(), func(call string) bool { return call != "ship" }))
+		}
 		for _, id := range ids[:20] {
 			require.NoError(t, sender.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{}))
 		}

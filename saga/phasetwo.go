@@ -53,10 +53,8 @@ func (r resource) Commit(ctx context.Context, b rm.Branch) (protocol.BranchStatu
 		return protocol.BranchPhaseTwoCommitFailedRetryable, err
 	case saga.Compensation == machine.Succeeded:
 		return protocol.BranchPhaseTwoRollbacked, nil
-	case saga.Compensation == machine.Failed, saga.Compensation == machine.Unknown:
-		return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(nil, saga)
 	case saga.Compensation != "":
-		return protocol.BranchPhaseTwoCommitFailedRetryable, failureReason(err, saga)
+		return protocol.BranchPhaseTwoRollbackFailedRetryable, failureReason(nil, saga)
 	case saga.Status == machine.Succeeded:
 		return protocol.BranchPhaseTwoCommitted, nil
 	case saga.Status == machine.Failed:

@@ -37,6 +37,8 @@ type fleet struct {
 	during func(call string) error
 	// away makes the coordinator fail all reports.
 	away atomic.Bool
+	// branchReports is the answer to the report of a branch.
+	branchReports error
 
 	mu       sync.Mutex
 	calls    []string
@@ -207,7 +209,7 @@ func (r *replica) RegisterBranch(context.Context, rm.Registration) (int64, error
 	return r.f.ids, nil
 }
 
-func (r *replica) ReportBranch(context.Context, rm.Report) error { return nil }
+func (r *replica) ReportBranch(context.Context, rm.Report) error { return r.f.branchReports }
 
 func (r *replica) Report(_ context.Context, id string, status protocol.GlobalStatus) (protocol.GlobalStatus, error) {
 	if r.f.away.Load() {

@@ -208,6 +208,62 @@ func TestACommitDoesNotReverseARollback(t *testing.T) {
 	}
 }
 
+// Its node may be gone without a trace, as after a Java engine's crash.
+func TestACommitDoesNotReverseAnOverdueRollback(t *testing.T) {
+	for engine := range starts {
+		t.Run(engine, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f, returns := newFleet(t), make(chan struct{})
+				defer close(returns)
+				f.timeout = time.Minute
+				f.during = func(name string) error {
+					if name == "refund 70" {
+						<-returns
+					}
+					return map[string]error{"ship": errors.New("no van")}[name]
+				}
+				a := f.open("a")
+				id := a.start(engine)
+				synctest.Wait()
+				go func() { _, _ = a.Compensate(t.Context(), id, nil) }()
+				synctest.Wait()
+				a.kill()
+				time.Sleep(time.Hour)
+				before := f.called()
+				status, _ := f.open("b").commit(t.Context(), id)
+				assert.Equal(t, protocol.BranchPhaseTwoRollbackFailedRetryable, status)
+				assert.Equal(t, before, f.called())
+			})
+		})
+	}
+}
+
+// Forward repeats a state whose compensation has failed. From then on only the repetition has to be undone.
+func TestARollbackEndsAfterForwardHasPassedAFailedCompensation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		broken := map[string]error{"ship": errors.New("no van"), "recall": &saga.Exception{Class: "Refused", NotSent: true}}
+		f.during = func(name string) error { return broken[name] }
+		a := f.open("a")
+		id := a.start("machine")
+		synctest.Wait()
+		_, err := a.Compensate(t.Context(), id, nil)
+		require.NoError(t, err)
+		clear(broken)
+		_, err = a.Forward(t.Context(), id, nil)
+		require.NoError(t, err)
+		s, err := a.Compensate(t.Context(), id, nil)
+		require.NoError(t, err)
+		assert.Equal(t, machine.Succeeded, s.Compensation)
+
+		_, err = f.db.Exec("UPDATE seata_state_machine_inst SET compensation_status = 'UN'") // as earlier releases left it
+		require.NoError(t, err)
+		assert.NoError(t, a.rollBack(id, protocol.StatusRollbackRetrying))
+		assert.Equal(t, protocol.StatusRollbacked, f.status(id))
+		assert.Equal(t, []string{"charge", "ship", "recall", "ship", "recall", "refund 70"}, f.called())
+	})
+}
+
 func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 	retries := map[string]func(*replica, string) (*saga.Saga, error){
 		"refund 70": func(r *replica, id string) (*saga.Saga, error) { return r.Compensate(r.f.t.Context(), id, nil) },
@@ -223,6 +279,7 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 				}
 				return nil
 			}
+			f.branchReports = errors.New("no such branch") // the states began while the coordinator was away
 			a := f.open("a")
 			id := a.start(engine)
 			synctest.Wait()

@@ -190,11 +190,11 @@ func (e *Engine) Forward(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) { return e.forwardBatch(ctx, log, p) }))
 }
 
-// Commit is Forward for a coordinator. It returns a saga that has ended in a rollback as it is.
+// Commit is Forward for a coordinator. It returns a saga that is in its rollback as it is.
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.TakeUp(ctx, id, e.resume(func(log *machine.Log, p *Program) (*machine.Batch, error) {
-		if driver.EndedInRollback(log.Instance) {
-			return nil, nil
+		if driver.InRollback(log.Instance) {
+			return nil, driver.Taken(log.Instance, p.Timeout)
 		}
 		return e.forwardBatch(ctx, log, p)
 	}))

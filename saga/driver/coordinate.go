@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 	"strconv"
 	"strings"
 	"time"
@@ -187,10 +188,14 @@ func (t Transaction) report(ctx context.Context, branch, state string, status pr
 	}
 	err = t.Coordinator.ReportBranch(ctx, rm.Report{Status: status,
 		Branch: rm.Branch{XID: t.XID, ID: id, Type: protocol.TypeSaga, ResourceID: t.Machine + "#" + state}})
-	if err != nil {
-		t.pauseIfUnavailable(err)
-		t.Logger.Info("saga: a branch's status was not reported", "saga", t.XID, "state", state, "error", err)
+	if err == nil {
+		return
 	}
+	level := slog.LevelDebug // a step that began without a branch is refused at each retry
+	if t.pauseIfUnavailable(err) {
+		level = slog.LevelInfo
+	}
+	t.Logger.Log(ctx, level, "saga: a branch's status was not reported", "saga", t.XID, "state", state, "error", err)
 }
 
 func branchStatus(r *machine.Row) protocol.BranchStatus {

@@ -27,9 +27,9 @@ func MayUndo(kind machine.NoticeKind) Undoable {
 	return Always
 }
 
-// EndedInRollback reports whether a saga has ended after a compensation, successful or not.
-func EndedInRollback(i *machine.Instance) bool {
-	return !i.Live && (i.Compensation == machine.Succeeded || compensationFailed(i.Compensation))
+// InRollback reports whether a saga has stopped during a compensation, or has ended after one.
+func InRollback(i *machine.Instance) bool {
+	return i.Compensation == machine.Running || !i.Live && i.Compensation != ""
 }
 
 // undoRequest is the notice that asks to undo a saga. Both kinds have one tag, so a saga has one of them at most.

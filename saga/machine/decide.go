@@ -96,7 +96,9 @@ func (x *Execution) decideCompensation() {
 			continue
 		}
 		touched = touched || r.Status == Unknown || r.Status == Succeeded
-		failed = failed || r.Status != Succeeded
+		undone := x.Row(r.CompensatedFor)
+		repeated := undone != nil && undone.Superseded // by Forward: the repetition is undone instead
+		failed = failed || r.Status != Succeeded && !repeated
 	}
 	switch {
 	case open && touched, !open && failed:

@@ -58,6 +58,9 @@ func (x *Execution) beginUndo(trigger string) {
 		if stopped {
 			x.failure = fault("the saga was stopped before its end")
 		}
+		if trigger == externalTrigger && (i.Compensation == Failed || i.Compensation == Unknown) {
+			i.Compensation = Running // so that it is decided anew, or no retry could ever end it
+		}
 		x.end()
 		return
 	}

@@ -1,6 +1,7 @@
 package states
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,11 +19,11 @@ func (e *Engine) Forward(ctx context.Context, id string, params map[string]any, 
 	})
 }
 
-// Commit is Forward for a coordinator. It returns a saga that has ended in a rollback as it is.
+// Commit is Forward for a coordinator. It returns a saga that is in its rollback as it is.
 func (e *Engine) Commit(ctx context.Context, id string) (*driver.Saga, error) {
 	return e.operate(ctx, id, nil, func(x *machine.Execution, params map[string]any) (machine.Step, error) {
-		if driver.EndedInRollback(x.Instance) {
-			return machine.Step{}, machine.ErrDone
+		if driver.InRollback(x.Instance) {
+			return machine.Step{}, cmp.Or(e.checkNotCompensating(x.Instance), machine.ErrDone)
 		}
 		return e.forward(ctx, x, params, false)
 	})
