@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -162,25 +161,30 @@ func (s *SQL) purgeNodes(ctx context.Context, before time.Time) error {
 	const counts = 1 << 32
 	now := time.Now()
 	limit := min(before.UnixMilli(), now.Add(-nodeGrace).UnixMilli())
-	var nodes []*record
+	type silentNode struct {
+		name         string
+		epoch, until int64
+	}
+	var nodes []silentNode
 	err := s.each(ctx, "SELECT node, epoch, alive_until FROM qiao_saga_node WHERE alive_until < ? AND (alive_until <> ? OR epoch < ?)"+idle,
-		[]any{limit, takenOver, limit}, func(r *record) error { nodes = append(nodes, r); return nil })
+		[]any{limit, takenOver, limit}, func(r *record) error {
+			nodes = append(nodes, silentNode{r.text("node"), r.number("epoch"), r.number("alive_until")})
+			return nil
+		})
 	if err != nil {
 		return err
 	}
-	for _, r := range nodes { // one by one, so as to lock no row of a live node
-		epoch, _ := strconv.ParseInt(r.text("epoch"), 10, 64)
-		until, _ := strconv.ParseInt(r.text("alive_until"), 10, 64)
+	for _, n := range nodes { // one by one, so as to lock no row of a live node
 		statement, args := "DELETE FROM qiao_saga_node", []any{}
-		if until == takenOver && epoch < counts {
+		if n.until == takenOver && n.epoch < counts {
 			statement, args = "UPDATE qiao_saga_node SET epoch = ?", []any{now.UnixMilli()}
 		}
 		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 			// Whoever gives the node an instance holds this lock, so the next statement sees all that it owns.
-			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), r.text("node")))
+			_, err := scanStrings(c.QueryContext(ctx, s.q("SELECT node FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), n.name))
 			if err == nil {
 				_, err = c.ExecContext(ctx, s.q(statement+" WHERE node = ? AND epoch = ? AND alive_until = ?"+idle),
-					append(args, r.text("node"), epoch, until)...)
+					append(args, n.name, n.epoch, n.until)...)
 			}
 			return err
 		})
