@@ -45,7 +45,8 @@ func (d *database) run(text string, args []driver.NamedValue) (*result, error) {
 	s := d.statements[text]
 	if s == nil {
 		var err error
-		if s, err = d.conn.Prepare(text); err != nil {
+		s, err = d.conn.Prepare(text)
+		if err != nil {
 			return nil, err
 		}
 		d.statements[text] = s

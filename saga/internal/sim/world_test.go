@@ -49,7 +49,8 @@ func simulate(seed uint64) *transcript {
 	w := &world{scheduler: newScheduler(seed), transcript: newTranscript(), store: memory.New(), history: newHistory(),
 		instances: map[string]*instance{}, transactions: map[string]*transaction{}}
 	var err error
-	if w.db, err = openDatabase(); err != nil {
+	w.db, err = openDatabase()
+	if err != nil {
 		w.fail("simulator", "open the database: %v", err)
 		return w.transcript
 	}
@@ -181,6 +182,7 @@ const patience = 2 * time.Minute
 
 // finish sends the outstanding signals, and leaps from one timer or deadline to the next until all sagas have ended.
 func (w *world) finish() {
+	w.runFor(time.Second) // for the writes of starts whose callers have given up
 	recovered := w.runUntil(patience, func() bool {
 		for slot := range w.replicas {
 			w.completeBuild(slot)
