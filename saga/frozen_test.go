@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
@@ -123,5 +125,34 @@ func TestLastingLocksDelayOnlyTheirOwnSagas(t *testing.T) {
 		require.NoError(t, tx.Rollback())
 		retried.Wait()
 		b.finishes(ofFrozen)
+	})
+}
+
+func TestTheLoserOfARestartLearnsThatItIsTaken(t *testing.T) {
+	inEachServer(t, func(t *testing.T, f *fleet) {
+		a, b := f.open("a"), f.open("b")
+		id := a.start("code")
+		eventually(t, "the order ends", func() bool { return f.status(id) == protocol.StatusCommitted })
+		log, err := b.store.Load(t.Context(), id)
+		require.NoError(t, err)
+		restart := func(r *replica, later time.Duration) error {
+			i := *log.Instance
+			i.Updated = i.Updated.Add(later)
+			return r.store.Write(t.Context(), &machine.Batch{Restart: &i, Before: log.Instance.Updated})
+		}
+
+		lost := make(chan error, 1)
+		var overtaken sync.Once
+		a.tap.watch(func(statement string) {
+			if statement == "COMMIT" {
+				overtaken.Do(func() {
+					go func() { lost <- restart(b, 2*time.Second) }()
+					time.Sleep(300 * time.Millisecond) // for the other to get as far as the locks let it
+				})
+			}
+		})
+		errs := errors.Join(restart(a, time.Second), <-lost)
+		assert.ErrorIs(t, errs, sagalog.ErrTaken)
+		assert.NotErrorIs(t, errs, sagalog.ErrExists)
 	})
 }

@@ -25,6 +25,8 @@ type changeKind uint8
 // The changes, in the order in which a transaction makes them.
 const (
 	guardInstance changeKind = iota
+	// restartInstance is early, so that the loser of two restarts fails here, and not on a duplicate owner.
+	restartInstance
 	dropOwner
 	dropOverflow
 	insertDefinition
@@ -33,7 +35,6 @@ const (
 	insertRow
 	updateRow
 	resetRow
-	restartInstance
 	noteInstance
 	finishInstance
 	deleteOwner
