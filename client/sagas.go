@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// Sagas implements saga.Coordinator: the requests of a resource manager, and two of a transaction manager.
+// Sagas implements saga.Coordinator: the requests of a resource manager, and three of a transaction manager.
 type Sagas struct {
 	rm.Coordinator
 	transactions transactions
@@ -52,6 +52,11 @@ func (s Sagas) Report(ctx context.Context, x string, status protocol.GlobalStatu
 		return protocol.StatusUnKnown, err
 	}
 	return result.Status, nil
+}
+
+// Status returns the status of a saga's transaction, which is Finished if the coordinator does not know it.
+func (s Sagas) Status(ctx context.Context, x string) (protocol.GlobalStatus, error) {
+	return s.transactions.Status(ctx, x)
 }
 
 // shortenedTimeouts warns once of each reason for which a coordinator times out sooner than it was asked to.

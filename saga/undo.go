@@ -16,7 +16,8 @@ import (
 const undoWait = 10 * time.Second
 
 // Compensate undoes what a saga did, the last state first, also after it has succeeded. params replace variables. A saga
-// that was undone is returned as it is.
+// that was undone is returned as it is. Check its Compensation: a failed one is no error, and is retried only with
+// a coordinator.
 //
 // Without params it also stops a saga that is running, in any process. If that process has not undone it after ten
 // seconds, the error wraps ErrRunning and [ErrUndoRequested]: the saga starts no further step, and will be undone.

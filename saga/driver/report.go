@@ -24,6 +24,9 @@ type report struct {
 	cause            string
 	// notices are removed after the acknowledgement.
 	notices []machine.Notice
+	// failedAfterSuccess: the coordinator may leave the retry to the nodes. retry, if not nil, is called then.
+	failedAfterSuccess bool
+	retry              func()
 }
 
 // reports is the state of the retries.
@@ -53,11 +56,16 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
 	r := reportOf(ctx, b.Finish)
 	r.notices = b.Post
+	if len(r.notices) > 0 { // the log has it, so the saga's caller need not wait for a coordinator that is away
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reportTimeout)
+		defer cancel()
+	}
 	t.send(ctx, r)
 }
 
 func reportOf(ctx context.Context, i *machine.Instance) report {
-	return report{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i)}
+	return report{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i), failedAfterSuccess: failedAfterSuccess(i)}
 }
 
 // causeOf says why an instance has failed, unless its engine has put that into ctx. One that may still commit has no
@@ -90,7 +98,7 @@ func globalStatus(i *machine.Instance) protocol.GlobalStatus {
 	return protocol.StatusUnKnown
 }
 
-// reportTimeout bounds a report that no running saga makes.
+// reportTimeout bounds an attempt that will be repeated.
 const reportTimeout = 5 * time.Second
 
 // abandon ends the global transaction of a saga that did not begin.
@@ -110,7 +118,12 @@ func (d *Driver) abandon(ctx context.Context, id string, known bool) {
 
 // send makes one attempt, and reports whether the coordinator has acknowledged it.
 func (d *Driver) send(ctx context.Context, r report) bool {
-	if _, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status); err != nil {
+	_, err := d.Coordinator.Report(txlabel.Cause.With(ctx, r.cause), r.xid, r.status)
+	leavesRetry := false
+	if err == nil {
+		leavesRetry, err = d.leavesRetry(ctx, r)
+	}
+	if err != nil {
 		d.failures.reports.Failed(ctx, d.Application, r.xid, "saga: the coordinator was not told of the end; trying again",
 			"saga", r.xid, "business_key", r.businessKey, "error", err)
 		if len(r.notices) == 0 {
@@ -119,11 +132,21 @@ func (d *Driver) send(ctx context.Context, r report) bool {
 		return false
 	}
 	d.failures.reports.Done(ctx, d.Application, r.xid)
+	switch {
+	case !leavesRetry:
+		d.acknowledge(r)
+	case r.retry != nil:
+		r.retry()
+	}
+	return true
+}
+
+// acknowledge ends the retries of a report.
+func (d *Driver) acknowledge(r report) {
 	d.reports.mu.Lock()
 	defer d.reports.mu.Unlock()
 	delete(d.reports.unsent, r.xid)
 	d.reports.acknowledged = append(d.reports.acknowledged, r.notices...)
-	return true
 }
 
 func (d *Driver) retryLater(ctx context.Context, r report) {

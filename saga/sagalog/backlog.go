@@ -32,6 +32,26 @@ func ReadBacklog(ctx context.Context, cfg Config) (Backlog, error) {
 	return s.Backlog(ctx)
 }
 
+// CountHalfUndone counts the sagas whose last compensation has failed, and returns the id of one. It is for tools, as it
+// scans all instances.
+func CountHalfUndone(ctx context.Context, cfg Config) (count int, example string, err error) {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
+		return 0, "", err
+	}
+	err = s.each(ctx, "SELECT COUNT(*) AS sagas, MIN(id) AS example FROM {p}state_machine_inst "+
+		"WHERE parent_id IS NULL AND is_running = ? AND compensation_status IN (?, ?)",
+		[]any{false, string(machine.Failed), string(machine.Unknown)}, func(r *record) error {
+			count = int(r.number("sagas"))
+			example = r.text("example")
+			return nil
+		})
+	if err != nil {
+		return 0, "", fmt.Errorf("saga log: count the sagas that are half undone: %w", err)
+	}
+	return count, example, nil
+}
+
 // Backlog implements NoticeBoard.
 func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 	b.Unowned, b.UnownedSince, err = s.countUnowned(ctx)

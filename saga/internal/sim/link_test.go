@@ -61,6 +61,14 @@ func (l link) Report(ctx context.Context, xid string, status protocol.GlobalStat
 	return answer.(*protocol.GlobalReportResult).Status, nil
 }
 
+func (l link) Status(ctx context.Context, xid string) (protocol.GlobalStatus, error) {
+	answer, err := l.call(ctx, tmTimeout, &protocol.GlobalStatusRequest{Global: protocol.Global{XID: xid}}, nil)
+	if err != nil {
+		return protocol.StatusUnKnown, err
+	}
+	return answer.(*protocol.GlobalStatusResult).Status, nil
+}
+
 func (l link) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
 	answer, err := l.call(ctx, rmTimeout, &protocol.BranchRegister{XID: r.XID, Type: r.Type, ResourceID: r.ResourceID, ApplicationData: r.ApplicationData},
 		ext.Register{RequestKey: r.RequestKey}.Head())

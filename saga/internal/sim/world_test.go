@@ -211,7 +211,7 @@ func (w *world) finish() {
 	}
 }
 
-// nudge does what is up to the application: it repeats its signals, and undoes what it has left half done by restarting
+// nudge does what is up to the application: it repeats its signals, and undoes what it has left half done by continuing
 // a saga that the coordinator had seen to its end.
 func (w *world) nudge() {
 	if w.requests > 0 {
@@ -226,7 +226,7 @@ func (w *world) nudge() {
 					w.send(o, s)
 				}
 			}
-		case !i.live && !i.succeeded() && !i.undone() && !o.needsOperator() && o.restartedByUser() && w.transaction(o.id).finished:
+		case !i.live && !i.succeeded() && !i.undone() && !o.needsOperator() && o.reopened && w.transaction(o.id).finished:
 			w.compensate(o)
 		}
 	}

@@ -79,8 +79,8 @@ func describeSetAside(ctx context.Context, box *outbox.Outbox) string {
 	return fmt.Sprintf("; the oldest is %s of the topic %s, put %s ago: %s", m.ID, m.Topic, display.Since(m.Created), clip.EllipsisRunes(m.LastError, 400))
 }
 
-// checkSagaLog reports sagas that no replica runs, and ends that the coordinator lacks. It says nothing of a database
-// without a saga log.
+// checkSagaLog reports sagas that no replica runs or that are half undone, and ends that the coordinator lacks. It says
+// nothing of a database without a saga log.
 func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
 	defer cancel()
@@ -102,7 +102,14 @@ func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
 		d.note("saga log", fmt.Sprintf("sagas whose end the coordinator has not learned: %d; one ended %s ago", b.Unreported, display.Since(b.UnreportedSince)),
 			"start the coordinator and a replica that can reach it; the reports are then repeated")
 	}
-	if !unowned && !unreported {
-		d.fine("saga log", "no saga has waited long for a replica, or for the report of its end")
+	halfUndone, example, err := sagalog.CountHalfUndone(ctx, sagalog.Config{DB: db})
+	switch {
+	case err != nil:
+		d.noteUnread("saga log", err)
+	case halfUndone > 0: // only a note, because the log does not show which were repaired by hand
+		d.note("saga log", fmt.Sprintf("sagas that are half undone: %d, such as %s", halfUndone, example),
+			"the application's log names the step; repair its service, and without a coordinator call Compensate again")
+	case !unowned && !unreported:
+		d.fine("saga log", "no saga is half undone, or has waited 5 minutes for a replica or for the report of its end")
 	}
 }

@@ -76,10 +76,11 @@ func TestFailingPhaseTwoHasItsAgeAndReason(t *testing.T) {
 
 // shop is a replica with five sagas that wait for the signal "paid".
 type shop struct {
-	pool   *bubble.Pool
-	engine *saga.Engine
-	ids    []string
-	stop   func()
+	releaseFails atomic.Bool
+	pool         *bubble.Pool
+	engine       *saga.Engine
+	ids          []string
+	stop         func()
 }
 
 // startShop starts the sagas. The first attempts of their step fail, as many as halts, and the coordinator retries those.
@@ -102,8 +103,14 @@ func startShop(t *testing.T, s *bubble.Server, dsn string, halts int32) *shop {
 		}
 		return 1, nil
 	}
+	release := func(context.Context, int) error {
+		if r.releaseFails.Load() {
+			return errors.New("503 Service Unavailable")
+		}
+		return nil
+	}
 	order := saga.Code("order", "1", func(c *saga.Context, _ int) (int, error) {
-		if _, err := saga.Step(c, "reserve", reserve, func(context.Context, int) error { return nil }); err != nil {
+		if _, err := saga.Step(c, "reserve", reserve, release); err != nil {
 			return 0, saga.Halt(err)
 		}
 		return saga.Await[int](c, "paid", 24*time.Hour)
@@ -159,6 +166,26 @@ func TestSagasOfALog(t *testing.T) {
 		requireOne(t, `^ok`, check(t, s, dsn, "saga log")) // as in a deploy
 		time.Sleep(5 * time.Minute)
 		requireOne(t, `^problem: sagas that no replica runs: 4, some of them for 6m`, check(t, s, dsn, "saga log"))
+	})
+}
+
+// The coordinator does not know of it, because its transaction has ended. The engine retries by itself.
+func TestAFailedCompensationAfterASuccess(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, dsn := bubble.NewServer(t), bubble.NewDatabase(t)
+		r := startShop(t, s, dsn, 0)
+		id := r.ids[0]
+		require.NoError(t, r.engine.Signal(t.Context(), id, "paid", 1, saga.SignalOptions{}))
+		time.Sleep(time.Minute)
+		r.releaseFails.Store(true)
+		_, err := r.engine.Compensate(t.Context(), id, nil)
+		require.NoError(t, err)
+		time.Sleep(10 * time.Minute)
+		requireOne(t, `^note: sagas that are half undone: 1, such as `+id, check(t, s, dsn, "saga log"))
+
+		r.releaseFails.Store(false)
+		time.Sleep(time.Minute)
+		requireOne(t, `^ok`, check(t, s, dsn, "saga log"))
 	})
 }
 
