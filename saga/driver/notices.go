@@ -162,10 +162,9 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 		case i.Live: // the run meets the request
 		case n.Kind != machine.Unreported:
 			o.undo(ctx, i, n)
-		case failedAfterSuccess(i) && time.Since(i.Ended) < retryInterval:
+		case failedAfterSuccess(i, n) && time.Since(i.Ended) < retryInterval:
 		case o.mayReport(ctx, i):
-			r := reportOf(ctx, i)
-			r.notices = []machine.Notice{n}
+			r := reportOf(ctx, i, n)
 			r.retry = func() { o.retry(ctx, n) }
 			reports = append(reports, r)
 		}

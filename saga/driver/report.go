@@ -54,8 +54,7 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 
 // reportEnd reports the end that a written batch has.
 func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
-	r := reportOf(ctx, b.Finish)
-	r.notices = b.Post
+	r := reportOf(ctx, b.Finish, b.Post...)
 	if len(r.notices) > 0 { // the log has it, so the saga's caller need not wait for a coordinator that is away
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, reportTimeout)
@@ -64,8 +63,9 @@ func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
 	t.send(ctx, r)
 }
 
-func reportOf(ctx context.Context, i *machine.Instance) report {
-	return report{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i), failedAfterSuccess: failedAfterSuccess(i)}
+func reportOf(ctx context.Context, i *machine.Instance, notices ...machine.Notice) report {
+	return report{xid: i.ID, businessKey: i.BusinessKey, status: globalStatus(i), cause: causeOf(ctx, i),
+		notices: notices, failedAfterSuccess: failedAfterSuccess(i, notices...)}
 }
 
 // causeOf says why an instance has failed, unless its engine has put that into ctx. One that may still commit has no

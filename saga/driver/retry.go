@@ -2,6 +2,7 @@ package driver
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -20,15 +21,16 @@ type statusReader interface {
 	Status(ctx context.Context, xid string) (protocol.GlobalStatus, error)
 }
 
-func failedAfterSuccess(i *machine.Instance) bool {
-	return i.Status == machine.Succeeded && compensationFailed(i.Compensation)
+// failedAfterSuccess reports whether one of the notices is that of a failed compensation after a success.
+func failedAfterSuccess(i *machine.Instance, notices ...machine.Notice) bool {
+	return i.Status == machine.Succeeded && compensationFailed(i.Compensation) && slices.Contains(notices, unreported(i))
 }
 
 // leavesRetry reports whether the coordinator will not retry the compensation of a reported end. While it has the
 // transaction only it may, since an operator can have stopped it for work by hand.
 func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
 	reader, ok := d.Coordinator.(statusReader)
-	if !ok || !r.failedAfterSuccess || len(r.notices) == 0 {
+	if !ok || !r.failedAfterSuccess {
 		return false, nil
 	}
 	status, err := reader.Status(ctx, r.xid)
