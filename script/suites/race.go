@@ -16,8 +16,8 @@ import (
 // peripheral are the directories of the root module that only make race tests with the race detector. They have tools, samples,
 // and tests that drive other processes or repeat what the tests of the core do under it.
 var peripheral = []string{
-	"cmd", "samples", "script", "server/console", "test/compat", "test/differential", "test/failover", "test/javaclient",
-	"test/javatc", "test/schedules", "test/sharding", "test/sidebyside", "test/upgrade",
+	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/compat", "test/differential", "test/failover",
+	"test/javaclient", "test/javatc", "test/schedules", "test/sharding", "test/sidebyside", "test/upgrade",
 }
 
 func isPeripheral(pkg string) bool {
@@ -66,7 +66,6 @@ var sequential = map[string]bool{
 	"datasource/internal/counter": false, // likewise
 	"script/tidy":                 true, "protocol/codectest": true, "protocol/wiretext": true, "server/sim": true,
 	"storage/quorum": true, "storage/journal": true,
-	"saga/internal/sim": true, // its goroutines take turns, and the detector would shuffle them
 }
 
 // divide separates the sequential packages from those for the race detector.

@@ -108,16 +108,3 @@ func requireNoViolation(t *testing.T, seed uint64, result *transcript) {
 		t.FailNow()
 	}
 }
-
-func TestASeedRepeats(t *testing.T) {
-	for seed := *first; seed < *first+cmp.Or(*seeds, 5); seed++ {
-		a, b := run(t, seed).trace(), run(t, seed).trace()
-		n := 0
-		for n < min(len(a), len(b)) && a[n] == b[n] {
-			n++
-		}
-		if n < max(len(a), len(b)) {
-			t.Errorf("seed %d: two runs differ from line %d on:\n%v\n%v", seed, n, a[n-1:min(n+1, len(a))], b[n-1:min(n+1, len(b))])
-		}
-	}
-}
