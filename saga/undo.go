@@ -50,6 +50,22 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 
 // undo undoes a saga, or leaves that to its run: then the error wraps ErrRunning and ErrUndoRequested.
 func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
+	const attempts, pause = 20, 50 * time.Millisecond
+	for attempt := 1; ; attempt++ {
+		s, err := e.tryUndo(ctx, log, d, kind)
+		// Another caller is restarting a saga that had ended. The log takes a request once it has that restart.
+		overtaken := !log.Instance.Live && (errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken))
+		if !overtaken || attempt == attempts || !driver.Sleep(ctx, pause) {
+			return s, err
+		}
+		log, _, err = e.driver.Load(ctx, log.Instance.ID)
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+func (e *Engine) tryUndo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	id := log.Instance.ID
 	requested, err := e.requestUndo(ctx, log, d, kind)
 	if err != nil {

@@ -47,9 +47,13 @@ func unreported(i *machine.Instance) machine.Notice {
 	return machine.Notice{Kind: machine.Unreported, Instance: i.ID, Tag: strconv.FormatInt(i.Updated.UnixMilli(), 36)}
 }
 
-// reportsEnd reports whether the coordinator is told of an end. After the time-out it asks by itself.
+// reportsEnd reports whether the coordinator is told of an end. After the time-out it asks by itself, unless a success
+// has ended the transaction.
 func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool {
-	return t.XID != "" && i != nil && i.ParentID == "" && time.Since(i.Updated) <= timeout
+	if t.XID == "" || i == nil || i.ParentID != "" {
+		return false
+	}
+	return time.Since(i.Updated) <= timeout || failedAfterSuccess(i, unreported(i))
 }
 
 // reportEnd reports the end that a written batch has.
