@@ -54,7 +54,7 @@ func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definitio
 	for attempt := 1; ; attempt++ {
 		s, err := e.tryUndo(ctx, log, d, kind)
 		// Another caller is restarting a saga that had ended. The log takes a request once it has that restart.
-		overtaken := !log.Instance.Live && (errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken))
+		overtaken := s == nil && !log.Instance.Live && (errors.Is(err, ErrRunning) || errors.Is(err, sagalog.ErrTaken))
 		if !overtaken || attempt == attempts || !driver.Sleep(ctx, pause) {
 			return s, err
 		}
