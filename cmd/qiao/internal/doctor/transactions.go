@@ -72,11 +72,7 @@ func (d *doctor) listStuck(ctx context.Context) (stuck []operator.Transaction, m
 func (d *doctor) reportGroup(g *operator.ProblemGroup) {
 	t := &g.Example
 	reason, _, _ := strings.Cut(t.Reason, "\n")
-	age := "begun " + display.Since(t.Began) + " ago"
-	if !t.FailingSince.IsZero() {
-		age += ", failing for " + display.Since(t.FailingSince)
-	}
-	found := fmt.Sprintf("%s, %s: %s", t.Status, age, clip.EllipsisRunes(reason, 400))
+	found := fmt.Sprintf("%s, begun %s ago: %s", t.Status, display.Since(t.Began), clip.EllipsisRunes(reason, 400))
 	switch {
 	case retries(t):
 		d.problem("services", fmt.Sprintf("%s has not carried out its orders (transactions that wait: %d); the oldest is %s",

@@ -70,7 +70,7 @@ func TestFailingPhaseTwoHasItsAgeAndReason(t *testing.T) {
 		s.Stop()
 		s.Start()
 		time.Sleep(time.Minute)
-		requireOne(t, `^problem: pay .* failing for 7m.*the ledger is closed`, check(t, s, "", "services"))
+		requireOne(t, `^problem: pay .* begun 7m.*the ledger is closed`, check(t, s, "", "services"))
 	})
 }
 
