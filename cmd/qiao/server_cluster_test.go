@@ -196,7 +196,8 @@ func TestClusterServesOverAnyNode(t *testing.T) {
 	asked.carryOut(order)
 	c.start(leads)
 	back := c.all[leads].client(testDatabase)
-	require.Equal(t, protocol.StatusCommitted, back.status(open))
+	ended := func() bool { return back.status(open) == protocol.StatusCommitted } // the branch's answer may be on its way
+	require.Eventually(t, ended, serverPatience, 5*time.Millisecond)
 }
 
 // Seata's naming server tells a node of its choice which groups the cluster serves.
