@@ -25,7 +25,7 @@ const reportDelay = time.Minute
 // Purge deletes the instances that ended before a time, with all that the log has of them, and returns how many there
 // were. Instances inside others go with these. What an operator may still have to repair stays: an instance that has
 // failed half-way and is not undone. So does one whose end the coordinator has not heard of. It also deletes the nodes
-// that own nothing and have been gone since that time, and for a day at least.
+// that own nothing and whose last heartbeat is older than both that time and one day.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)

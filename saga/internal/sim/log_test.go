@@ -90,7 +90,7 @@ func (r *row) isStep() bool {
 
 // readChanges follows and checks what a transaction of p has committed.
 func (w *world) readChanges(p *process) {
-	// A restart is written after the rows that it begins, but explains them.
+	// A running instance comes first, because its state explains the rows of the same transaction.
 	changes, err := w.db.run("SELECT * FROM changes ORDER BY kind = 'instance' AND e = 1 DESC, rowid", nil)
 	if err == nil {
 		_, err = w.db.run("DELETE FROM changes", nil)
