@@ -66,7 +66,7 @@ func (lockTimeout) Error() string    { return "lock timeout" }
 func (lockTimeout) SQLState() string { return "55P03" }
 
 // A replica that is frozen inside a write neither releases its sagas nor is scraped, and its locks stop their takeover.
-// Package sagalog tests those locks on real databases; here the statement that would meet them fails.
+// Package saga tests those locks on real databases; here the statement that would meet them fails.
 func TestFrozenReplicaKeepsItsSagas(t *testing.T) {
 	run(t, func(w *world) {
 		s := newShipping()
