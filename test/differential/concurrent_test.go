@@ -119,8 +119,6 @@ type till struct {
 	level  sql.IsolationLevel
 	client *client.Client
 	db     *sql.DB
-	// undoneSales counts the purchases that have got the last item, and then roll back.
-	undoneSales atomic.Int64
 }
 
 func (l *till) String() string {
@@ -245,7 +243,7 @@ func (l *till) race(t *testing.T, queues [][]purchase) {
 	// PostgreSQL's REPEATABLE READ asks any program to try again. And the coordinator ends the waits for a rollback
 	// that takes seconds, as one may on a busy machine.
 	again := func(err error) bool {
-		return l.is(postgres) && l.level == sql.LevelRepeatableRead && (sqlerr.SQLState(err) == "40001" || l.wasNotSoldOut(err)) ||
+		return l.is(postgres) && l.level == sql.LevelRepeatableRead && sqlerr.SQLState(err) == "40001" ||
 			errors.Is(err, tm.ErrLockConflict) && strings.Contains(err.Error(), "before that it waited") && yielded.Add(1) < 2*buyers
 	}
 	for _, queue := range queues {
@@ -272,13 +270,6 @@ func (l *till) race(t *testing.T, queues [][]purchase) {
 	require.NoError(t, err)
 }
 
-// wasNotSoldOut reports whether AT has refused to say "sold out" from a snapshot with a sale that is undone. The statement
-// cannot run again in that snapshot, so its transaction has to.
-func (l *till) wasNotSoldOut(err error) bool {
-	return errors.Is(err, tm.ErrLockConflict) && l.undoneSales.Load() > 0 &&
-		strings.HasPrefix(err.Error(), lastItem) && strings.Contains(err.Error(), "undecided change is not committed")
-}
-
 // buy runs a whole purchase, and reports whether lastItem has matched.
 func (l *till) buy(ctx context.Context, p purchase) (gotLast bool, err error) {
 	s, err := l.begin(ctx, p)
@@ -289,9 +280,6 @@ func (l *till) buy(ctx context.Context, p purchase) (gotLast bool, err error) {
 		var result string
 		result, err = s.run(ctx, p.statements[i])
 		gotLast = gotLast || p.statements[i].text == lastItem && result == "1 rows"
-	}
-	if gotLast && p.rollsBack {
-		l.undoneSales.Add(1)
 	}
 	return gotLast, s.end(ctx, p.rollsBack, err)
 }

@@ -8,12 +8,14 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
 )
 
 // Checking an answer may run a statement again. These tests are about correct programs that this must not harm.
@@ -79,6 +81,25 @@ func TestWorkAfterASnapshotFailsNoMiss(t *testing.T) {
 	require.NoError(t, seller.Commit(t.Context()))
 	require.ErrorIs(t, tx.QueryRowContext(reader.ctx, "SELECT id FROM item WHERE id = 1 AND sold > 0 FOR UPDATE").Scan(new(int)), sql.ErrNoRows)
 	require.Empty(t, warnings.Take())
+}
+
+// Programs that use this level retry on PostgreSQL's serialization failure, and may know of no other error.
+func TestAWrongAnswerFromASnapshotIsASerializationFailure(t *testing.T) {
+	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{LockWait: patience})
+	holder, buyer := r.begin(), r.begin()
+	require.EqualValues(t, 1, holder.count(takeTea))
+	tx, err := r.db.BeginTx(buyer.ctx, &sql.TxOptions{Isolation: sql.LevelRepeatableRead})
+	require.NoError(t, err)
+	defer tx.Rollback()
+	_, err = tx.ExecContext(buyer.ctx, takeRice)
+	require.NoError(t, err)
+	require.NoError(t, holder.Rollback(t.Context()))
+
+	_, err = tx.ExecContext(buyer.ctx, takeTea)
+	require.ErrorIs(t, err, tm.ErrLockConflict)
+	var failure *pgconn.PgError
+	require.ErrorAs(t, err, &failure)
+	require.Equal(t, "40001", failure.Code)
 }
 
 func TestAHolderThatCommitsFailsNoStatementWhichCannotRunAgain(t *testing.T) {

@@ -159,6 +159,12 @@ type ReadOnlyRunner interface {
 	ReadOnly() string
 }
 
+// SnapshotWriter is a database whose writes may work from a snapshot.
+type SnapshotWriter interface {
+	// SerializationFailure returns the driver's error for a write whose snapshot is outdated.
+	SerializationFailure() error
+}
+
 // WriteCounter is a database that may hide triggers from a user, but counts what they write.
 type WriteCounter interface {
 	// Written returns what the session has inserted, updated and deleted so far.

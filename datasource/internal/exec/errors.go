@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/answer"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -51,4 +52,22 @@ func (c *Conn) markDeadlock(err error) error {
 		err = errors.Unwrap(err)
 	}
 	return err
+}
+
+// serializationFailure is an error of AT that errors.As also finds as the driver's.
+type serializationFailure struct {
+	error
+	driver error
+}
+
+func (f serializationFailure) Unwrap() error      { return f.error }
+func (f serializationFailure) As(target any) bool { return errors.As(f.driver, target) }
+
+// markSerializationFailure lets callers retry an outdated snapshot as they do when the database finds one.
+func (t *Tx) markSerializationFailure(err error) error {
+	d, ok := t.conn.dialect.(dialect.SnapshotWriter)
+	if !ok || t.state.Implicit() || !t.conn.session.KnowsOfSnapshot() || !errors.Is(err, answer.ErrWrong) {
+		return err
+	}
+	return serializationFailure{err, d.SerializationFailure()}
 }

@@ -38,7 +38,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 		return s.failure(err), err
 	})
 	if err != nil {
-		return Result{}, err
+		return Result{}, t.markSerializationFailure(err)
 	}
 	if savepoint.Verb != 0 {
 		t.followSavepoint(ctx, savepoint)

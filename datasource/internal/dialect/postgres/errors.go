@@ -14,6 +14,12 @@ import (
 // errReplaced means that the version of a row which a CTE read is not the one that it changed.
 var errReplaced = errors.New("another transaction changed a row at the same time, or the row got another key; try the transaction again")
 
+var _ dialect.SnapshotWriter = (*Dialect)(nil)
+
+func (*Dialect) SerializationFailure() error {
+	return &pgconn.PgError{Severity: "ERROR", Code: "40001", Message: "could not serialize access due to concurrent update"}
+}
+
 func (*Dialect) Classify(err error) (class dialect.Class) {
 	if err == nil {
 		return 0

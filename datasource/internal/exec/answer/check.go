@@ -21,6 +21,9 @@ const (
 	rollbackWait = time.Second
 )
 
+// ErrWrong is in the error of a statement whose answer is known to be wrong, and which cannot run again.
+var ErrWrong = errors.New("the statement has met a row whose undecided change is not committed")
+
 // rerun is how a statement can run again.
 type rerun uint8
 
@@ -213,8 +216,7 @@ func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error 
 }
 
 func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
-	return fmt.Errorf("table %s: the statement has met a row whose undecided change is not committed; "+
-		"roll the local transaction back, and run it again: %w", w.target.Table.Name, conflict)
+	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
 }
 
 // warn lets an answer stand without a proof, unless reason is nil.
