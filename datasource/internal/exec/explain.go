@@ -60,7 +60,8 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 		return e, fmt.Errorf("the statement has %d placeholders, %d arguments were given", st.Params, len(args))
 	}
 	scope := Scope{XID: "explain"}
-	s := strategy.NewStep(c.newTx(txstate.AutocommitCall, scope).newAttempt(), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
+	t := c.newTx(txstate.AutocommitCall, scope)
+	s := strategy.NewStep(t.strategyEnv(t.newAttempt()), strategy.Call{Request: Request{SQL: query, Parsed: st}, Args: args})
 	calls, refusal := c.checkCalls(ctx, scope, st)
 	unproven := calls.Unproven
 	if _, tries := c.dialect.(dialect.ReadOnlyRunner); tries && unproven != nil {

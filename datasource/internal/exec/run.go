@@ -9,6 +9,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -50,7 +51,11 @@ func (t *Tx) run(ctx context.Context, try try) error {
 }
 
 func (t *Tx) newAttempt() *attempt.Attempt {
-	return &attempt.Attempt{Tx: attempt.Tx{State: &t.state, Session: &t.conn.session, Journal: &t.journal, Locks: &t.locks, Schema: &t.schema}}
+	return attempt.New(&t.conn.session, &t.journal, &t.schema)
+}
+
+func (t *Tx) strategyEnv(a *attempt.Attempt) strategy.Env {
+	return strategy.Env{Attempt: a, Progress: &a.Progress, State: &t.state, Locks: &t.locks, Session: &t.conn.session, Journal: &t.journal}
 }
 
 // undo takes back an attempt that has ended with failure.

@@ -29,7 +29,7 @@ func (t *Tx) executeSegment(ctx context.Context, batch []Request) (results []Res
 			t.locks.ReleaseSince(ctx, earlierGrants) // each statement will queue by itself
 			return retry.Failure{}, nil
 		}
-		g = strategy.NewSegment(a, batcher)
+		g = strategy.NewSegment(t.strategyEnv(a), batcher)
 		err = t.planSegment(ctx, g, batch)
 		if err == nil && g.Worthwhile() {
 			results, err = t.trySegment(ctx, g, earlierGrants)

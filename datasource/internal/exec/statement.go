@@ -28,14 +28,14 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	var s statement
 	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
-		s = statement{tx: t, step: strategy.NewStep(a, call)}
+		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
 		err := s.try(ctx)
 		t.conn.session.TakeChecks()
 		if err == nil {
 			s.releaseUnmatched(ctx, earlierGrants)
 		}
 		err = t.answers.CheckStatement(ctx, s.step, err)
-		return s.failure(err), err
+		return s.failure(a, err), err
 	})
 	if err != nil {
 		return Result{}, t.markSerializationFailure(err)
@@ -89,11 +89,11 @@ func (s *statement) Run(ctx context.Context) (err error) {
 	return err
 }
 
-func (s *statement) failure(err error) retry.Failure {
+func (s *statement) failure(a *attempt.Attempt, err error) retry.Failure {
 	if err == nil {
 		return retry.Failure{}
 	}
-	f := s.step.Failure(retry.Statement, err)
+	f := a.Failure(retry.Statement, err)
 	if f.Reason == retry.Deadlock && s.step.Strategy == plan.Direct { // no reservation has had a part in it
 		f.Reason = retry.Unknown
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -21,19 +20,20 @@ import (
 // ErrOtherTable means that a name has come to mean another table than the cached one.
 var ErrOtherTable = errors.New("is another table than when its schema was read")
 
-// Tx has the parts of a local transaction that a statement works with.
-type Tx struct {
-	State   txstate.View
-	Session *session.Session
-	Journal *journal.Journal
-	Locks   *rowlock.Locker
-	Schema  *schemacheck.Checker
-}
-
 // Attempt is one attempt at a statement, or at a segment of a batch. Nothing of it outlasts the attempt but the Budget.
 type Attempt struct {
-	Tx
+	Progress
 	Budget retry.Budget
+
+	session *session.Session
+	journal *journal.Journal
+	schema  *schemacheck.Checker
+	// tables are those that it has looked up.
+	tables []plan.Name
+}
+
+// Progress is how far an attempt has got.
+type Progress struct {
 	// Savepoint is set if the whole attempt can be taken back to it.
 	Savepoint *Checkpoint
 	Unseen    schemacheck.UnseenWrites
@@ -46,32 +46,35 @@ type Attempt struct {
 	ExpectsLateRows bool
 	// RefusedByCache means that a refusal rests on what is cached of the tables.
 	RefusedByCache bool
-	// tables are those that it has looked up.
-	tables []plan.Name
+}
+
+// New begins an attempt in the transaction that has these parts.
+func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attempt {
+	return &Attempt{session: s, journal: j, schema: c}
 }
 
 // Lookup returns a table from the cache.
 func (a *Attempt) Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error) {
 	a.tables = append(a.tables, name)
-	return a.Session.Dialect.Tables().Lookup(ctx, a.Session.Catalog(), path, name.Schema, name.Table)
+	return a.session.Dialect.Tables().Lookup(ctx, a.session.Catalog(), path, name.Schema, name.Table)
 }
 
 // Verify has the schema of a table checked before its rows change. updated is nil if they are deleted.
 func (a *Attempt) Verify(table *schema.Table, updated []string) {
-	a.Schema.Verify(&a.Unseen, table, updated)
+	a.schema.Verify(&a.Unseen, table, updated)
 }
 
 // InvalidateTables has the next attempt read the tables again.
 func (a *Attempt) InvalidateTables() {
 	for _, name := range a.tables {
-		a.Session.Dialect.Tables().Invalidate(name.Schema, name.Table)
+		a.session.Dialect.Tables().Invalidate(name.Schema, name.Table)
 	}
 }
 
 // Failure describes the error that has ended the attempt, for retry.Decide.
 func (a *Attempt) Failure(unit retry.Unit, err error) retry.Failure {
 	f := retry.Failure{Unit: unit}
-	class := a.Session.Dialect.Classify(err)
+	class := a.session.Dialect.Classify(err)
 	rowsDiffer := sqlerr.IsAny(err, journal.ErrRowsMoved, plan.ErrKeyUnknown)
 	if rowsDiffer || a.RefusedByCache && plan.IsRefusal(err) || class.Is(dialect.StaleSchema) || sqlerr.NoTable(err) ||
 		sqlerr.IsAny(err, image.ErrValue, ErrOtherTable) {

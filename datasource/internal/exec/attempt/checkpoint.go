@@ -24,7 +24,7 @@ type Checkpoint struct {
 
 // Mark sets a savepoint, and returns its checkpoint.
 func (a *Attempt) Mark(ctx context.Context, savepoint string) (*Checkpoint, error) {
-	if err := a.Session.Savepoint(ctx, savepoint); err != nil {
+	if err := a.session.Savepoint(ctx, savepoint); err != nil {
 		return nil, err
 	}
 	c := a.Here()
@@ -34,27 +34,33 @@ func (a *Attempt) Mark(ctx context.Context, savepoint string) (*Checkpoint, erro
 
 // Here returns a checkpoint without a savepoint, for RewindBy.
 func (a *Attempt) Here() Checkpoint {
-	return Checkpoint{attempt: a, journal: a.Journal.Position(), schemaChecks: a.Schema.Passed(), changed: a.Changed, written: a.Written}
+	return Checkpoint{attempt: a, journal: a.journal.Position(), schemaChecks: a.schema.Passed(), changed: a.Changed, written: a.Written}
 }
 
 // Rewind rolls back to the savepoint, which stays.
 func (c *Checkpoint) Rewind(ctx context.Context) error {
-	return c.RewindBy(func() error {
-		_, err := c.attempt.Session.Exec(ctx, "ROLLBACK TO SAVEPOINT "+c.savepoint)
+	return c.rewind(func() error {
+		_, err := c.attempt.session.Exec(ctx, "ROLLBACK TO SAVEPOINT "+c.savepoint)
 		return err
 	})
 }
 
-// RewindBy is Rewind with a rollback of the caller's. If that fails, the attempt's work still counts as done.
+// RewindBy is Rewind with a rollback of the caller's, which may end the database's transaction.
 func (c *Checkpoint) RewindBy(rollback func() error) error {
+	c.attempt.schema.Forget()
+	return c.rewind(rollback)
+}
+
+// rewind leaves the attempt's work counted as done if the rollback fails.
+func (c *Checkpoint) rewind(rollback func() error) error {
 	a := c.attempt
-	if a.Schema.Passed() > c.schemaChecks { // their table locks are about to go
-		a.Schema.Forget()
+	if a.schema.Passed() > c.schemaChecks { // their table locks are about to go
+		a.schema.Forget()
 	}
 	if err := rollback(); err != nil {
 		return err
 	}
-	a.Journal.Rewind(c.journal)
+	a.journal.Rewind(c.journal)
 	a.Changed = c.changed
 	a.Written = c.written
 	return nil
@@ -62,7 +68,7 @@ func (c *Checkpoint) RewindBy(rollback func() error) error {
 
 // Release removes the savepoint, and keeps the work since.
 func (c *Checkpoint) Release(ctx context.Context) error {
-	_, err := c.attempt.Session.Exec(ctx, "RELEASE SAVEPOINT "+c.savepoint)
+	_, err := c.attempt.session.Exec(ctx, "RELEASE SAVEPOINT "+c.savepoint)
 	return err
 }
 

@@ -104,7 +104,7 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 // planSelections leaves out those of temporary tables.
 func planSelections(ctx context.Context, s *Step) (all []*Selection, err error) {
 	for _, sel := range s.Statement.Reads.Selects {
-		part := NewStep(s.Attempt, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
+		part := NewStep(s.Env, Call{Request: s.Request, Args: s.Args, Fetch: session.Buffer, LocksReads: true})
 		part.Statement = sel.Keys
 		err := part.MakePlan(ctx)
 		temporary := part.Strategy == plan.Direct && len(part.Targets) == 0

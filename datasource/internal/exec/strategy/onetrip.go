@@ -152,7 +152,6 @@ func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err erro
 // revert rolls the statement back because of cause. After an error the transaction cannot go on.
 func (t *oneTrip) revert(ctx context.Context, cause error) error {
 	t.Changed = true
-	t.Schema.Forget() // if the trip began the transaction, that ends
 	err := t.start.RewindBy(func() error {
 		complete, err := t.changer.Revert(ctx, t.change)
 		if err != nil {

@@ -26,7 +26,7 @@ var errOneByOne = errors.New("the statements cannot run together")
 
 // Segment is consecutive statements of a batch. They share a reservation, a schema check and a round trip.
 type Segment struct {
-	*attempt.Attempt
+	Env
 	Steps []*Step
 
 	batcher session.Batcher
@@ -38,17 +38,17 @@ type Segment struct {
 }
 
 // NewSegment returns an empty one.
-func NewSegment(a *attempt.Attempt, batcher session.Batcher) *Segment {
-	a.ExpectsLateRows = true
+func NewSegment(env Env, batcher session.Batcher) *Segment {
+	env.ExpectsLateRows = true
 	return &Segment{
-		Attempt: a, batcher: batcher,
+		Env: env, batcher: batcher,
 		prepared: map[*schema.Table]bool{}, settings: map[uint32]map[string]string{}, matched: map[*Step]image.Image{},
 	}
 }
 
 // Add plans a statement, and reports whether it has become a part of the segment.
 func (g *Segment) Add(ctx context.Context, call Call) (bool, error) {
-	s := NewStep(g.Attempt, call)
+	s := NewStep(g.Env, call)
 	if err := s.MakePlan(ctx); err != nil || !s.fitsSegments() {
 		return false, err
 	}

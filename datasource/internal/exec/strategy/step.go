@@ -33,7 +33,7 @@ type Call struct {
 // Step is one statement within an attempt.
 type Step struct {
 	plan.Plan
-	*attempt.Attempt
+	Env
 	Request    session.Request
 	LocksReads bool
 	Reader     rowread.Reader
@@ -66,12 +66,12 @@ type Step struct {
 type strategy func(context.Context, *Step) (session.Result, error)
 
 // NewStep returns a statement that is still to be planned.
-func NewStep(a *attempt.Attempt, call Call) *Step {
-	scope := a.State.Scope()
+func NewStep(env Env, call Call) *Step {
+	scope := env.State.Scope()
 	s := &Step{
-		Plan:    plan.Plan{Input: plan.Input{Dialect: a.Session.Dialect, Statement: call.Request.Parsed, Args: call.Args, LocksOnly: scope.LocksOnly}},
-		Attempt: a, Request: call.Request, LocksReads: call.LocksReads, Began: time.Now(),
-		fetch: call.Fetch, dialect: a.Session.Dialect, caps: a.Session.Caps, recorder: a.Journal.Recorder(scope.XID),
+		Plan: plan.Plan{Input: plan.Input{Dialect: env.Session.Dialect, Statement: call.Request.Parsed, Args: call.Args, LocksOnly: scope.LocksOnly}},
+		Env:  env, Request: call.Request, LocksReads: call.LocksReads, Began: time.Now(),
+		fetch: call.Fetch, dialect: env.Session.Dialect, caps: env.Session.Caps, recorder: env.Journal.Recorder(scope.XID),
 	}
 	s.Reader = rowread.Reader{Dialect: s.dialect, Session: imageSession{s}}
 	return s

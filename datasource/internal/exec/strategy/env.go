@@ -1,0 +1,51 @@
+package strategy
+
+import (
+	"context"
+
+	"github.com/qiao-tx/qiao/datasource/internal/exec/attempt"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/journal"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
+	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// Env is all that a strategy sees of its transaction. With it, a strategy cannot change the transaction's state, give up
+// global locks, or run again without asking the policy.
+type Env struct {
+	Attempt
+	// Progress is where it reports how far it has got.
+	*attempt.Progress
+	State   txstate.View
+	Locks   RowLocks
+	Session *session.Session
+	Journal *journal.Journal
+}
+
+// Attempt is what a strategy may ask of an attempt.Attempt.
+type Attempt interface {
+	Lookup(ctx context.Context, path string, name plan.Name) (*schema.Table, error)
+	Verify(table *schema.Table, updated []string)
+	Mark(ctx context.Context, savepoint string) (*attempt.Checkpoint, error)
+	Here() attempt.Checkpoint
+	Rerun(ctx context.Context, reason retry.Reason, failure error, from *attempt.Checkpoint) error
+}
+
+// RowLocks is what a strategy may ask of a rowlock.Locker.
+type RowLocks interface {
+	NotHeld(keys lockkey.Set) lockkey.Set
+	Acquire(ctx context.Context, keys lockkey.Set) error
+	TryReserve(ctx context.Context, keys lockkey.Set) error
+	Queue(ctx context.Context, keys lockkey.Set) error
+	AwaitFreeOrRequeue(ctx context.Context, keys lockkey.Set) error
+	RegisterDuring(ctx context.Context, keys lockkey.Set, work func())
+
+	QueuesInPlace() bool
+	MayRegisterEarly() bool
+	MayShare(ctx context.Context) bool
+	CoordinatorShares(ctx context.Context) bool
+	Owner(ctx context.Context) string
+}
