@@ -2,6 +2,7 @@ package saga_test
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -302,4 +303,50 @@ func TestARetryCostsTheSameAfterHundreds(t *testing.T) {
 			assert.NotContains(t, []machine.Status{machine.Failed, machine.Unknown}, stored.Compensation, c)
 		})
 	}
+}
+
+// A nested machine that has undone itself starts as a new instance at each Forward, because its calls need new keys.
+func TestRetriesOfANestedMachineLeaveTenInstances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, broken := newFleet(t), errors.New("out of order")
+		f.during = func(name string) error {
+			if name == "ship" {
+				return broken
+			}
+			return nil
+		}
+		a := f.open("a")
+		define(t, a.Engine, `{"Name": "delivery", "StartState": "Ship", "States": {
+		  "Ship": {"Type": "ServiceTask", "ServiceName": "shop", "ServiceMethod": "ship", "CompensateState": "Recall",
+		    "Catch": [{"Exceptions": ["java.lang.Throwable"], "Next": "Undo"}]},
+		  "Recall": {"Type": "ServiceTask", "ServiceName": "shop", "ServiceMethod": "recall"},
+		  "Undo": {"Type": "CompensationTrigger", "Next": "Failed"}, "Failed": {"Type": "Fail"}}}`,
+			`{"Name": "sale", "StartState": "Charge", "States": {
+		  "Charge": {"Type": "ServiceTask", "ServiceName": "shop", "ServiceMethod": "charge", "IsForUpdate": true, "Next": "Deliver"},
+		  "Deliver": {"Type": "SubStateMachine", "StateMachineName": "delivery"}}}`)
+		s, err := a.Start(t.Context(), "sale", nil, saga.StartOptions{})
+		require.NoError(t, err)
+
+		type size struct{ instances, rows, branches int64 }
+		sizeAfter := func(retries int) (n size) {
+			for range retries {
+				retried, err := a.Forward(t.Context(), s.ID, nil)
+				require.NoError(t, err)
+				require.Equal(t, machine.Unknown, retried.Status)
+			}
+			require.NoError(t, f.db.QueryRow("SELECT COUNT(*) FROM seata_state_machine_inst").Scan(&n.instances))
+			require.NoError(t, f.db.QueryRow("SELECT COUNT(*) FROM seata_state_inst").Scan(&n.rows))
+			n.branches = f.ids
+			return n
+		}
+		early := sizeAfter(20)
+		assert.EqualValues(t, 1+machine.MaxAttemptRows, early.instances)
+		assert.Equal(t, early, sizeAfter(50))
+
+		broken = nil
+		s, err = a.Forward(t.Context(), s.ID, nil)
+		require.NoError(t, err)
+		assert.Equal(t, machine.Succeeded, s.Status)
+		assert.Equal(t, slices.Concat([]string{"charge"}, slices.Repeat([]string{"ship", "recall"}, 71), []string{"ship"}), f.called())
+	})
 }

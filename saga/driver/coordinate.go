@@ -65,7 +65,11 @@ type Transaction struct {
 	Machine string
 	// Root is the id of the outermost saga.
 	Root string
+	// Repeated marks an instance within a nested machine that has started so often that more branches would show nothing new.
+	Repeated bool
 }
+
+func (t Transaction) hasBranches() bool { return t.XID != "" && !t.NoBranches && !t.Repeated }
 
 // TransactionOf returns the Transaction of an instance. known is as for Begin.
 func (d *Driver) TransactionOf(i *machine.Instance, name string, known bool) Transaction {
@@ -99,7 +103,7 @@ func (d *Driver) pauseIfUnavailable(err error) bool {
 // only show progress, so the saga continues without one if the coordinator is unavailable or accepts no more.
 func (t Transaction) Branch(ctx context.Context, state, data string) (string, error) {
 	life := t.Life(t.XID)
-	if t.XID == "" || t.NoBranches || t.branchesPaused() || life != nil && life.atMaxBranches.Load() {
+	if !t.hasBranches() || t.branchesPaused() || life != nil && life.atMaxBranches.Load() {
 		return t.RowID(), nil
 	}
 	id, err := t.Coordinator.RegisterBranch(ctx, rm.Registration{
@@ -153,7 +157,7 @@ func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 
 // Tell reports what a written batch means to the coordinator.
 func (t Transaction) Tell(ctx context.Context, b *machine.Batch, timeout time.Duration, branch func(r *machine.Row) *machine.Row) {
-	if t.XID != "" && !t.NoBranches {
+	if t.hasBranches() {
 		for _, r := range b.Done {
 			if first := branch(r); first != nil {
 				t.reportBranch(ctx, r, first)
@@ -176,7 +180,7 @@ func (t Transaction) reportBranch(ctx context.Context, r, first *machine.Row) {
 
 // ReportCorrected reports the success of a step, or of a compensation, that may have been reported as failed.
 func (t Transaction) ReportCorrected(ctx context.Context, r *machine.Row) {
-	if t.XID != "" && !t.NoBranches {
+	if t.hasBranches() {
 		t.report(ctx, cmp.Or(r.CompensatedFor, r.ID), r.Name, branchStatus(r))
 	}
 }

@@ -73,6 +73,17 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 	return deleted, nil
 }
 
+// Prune implements Pruner.
+func (s *SQL) Prune(ctx context.Context, ids []string) error {
+	undone := "parent_id IS NOT NULL AND is_running = " + s.falseLiteral() + " AND compensation_status = ?"
+	for some := range slices.Chunk(ids, purgeChunk) {
+		if _, err := s.deleteIf(ctx, some, undone, []any{string(machine.Succeeded)}); err != nil {
+			return fmt.Errorf("saga log: delete undone instances: %w", err)
+		}
+	}
+	return nil
+}
+
 // deleteIf deletes the instances that still meet a condition once they are locked: somebody may have continued one.
 func (s *SQL) deleteIf(ctx context.Context, ids []string, condition string, args []any) (deleted int, err error) {
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {

@@ -120,6 +120,12 @@ type Releaser interface {
 	AdoptExcept(refused func(id string) bool)
 }
 
+// Pruner is a Store that can delete the nested instances which retries have left behind.
+type Pruner interface {
+	// Prune deletes those of the instances that are nested, have ended and are undone.
+	Prune(ctx context.Context, ids []string) error
+}
+
 // SignalReader is a Store in which the cost of a signal does not grow with the log of its saga.
 type SignalReader interface {
 	// ReadsSignalsFor reports whether the other two methods may replace Load and Signals of an engine's store.

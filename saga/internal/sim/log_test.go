@@ -255,7 +255,7 @@ func (w *world) checkRowCount(i *instance, r *row) {
 	}
 	n := 0
 	for _, other := range i.rows {
-		if other.name == r.name && other.kind == r.kind && other.undoes == r.undoes && other.nested == nil {
+		if other.name == r.name && other.kind == r.kind && other.undoes == r.undoes {
 			n++
 		}
 	}

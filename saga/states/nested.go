@@ -1,0 +1,232 @@
+package states
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/internal/fromtext"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// firstMap is the parameters of a nested machine.
+func firstMap(input []any) map[string]any {
+	if len(input) > 0 {
+		m, _ := input[0].(map[string]any)
+		return m
+	}
+	return nil
+}
+
+// runChild runs a nested machine, or continues the one that an earlier run of the state has begun.
+func (t *runner) runChild(ctx context.Context, c machine.Call) completion {
+	x, err := t.child(ctx, c)
+	if t.stopsFor(err) {
+		return completion{stop: err}
+	}
+	if err != nil && (x == nil || !errors.Is(err, driver.ErrFault)) {
+		result := machine.Result{Row: c.Row, Failure: t.FailureOf(err)}
+		if errors.Is(err, machine.ErrDenied) { // the run that is repeated tells how it stands
+			result.Status = c.Origin.Status
+		}
+		return completion{Result: result}
+	}
+	i := x.Instance
+	if f := i.Failure; f != nil && f.IsFault() && f.CaughtBy(c.State) != "" {
+		return completion{Result: machine.Result{Row: c.Row, Failure: f}}
+	}
+	status := machine.Unknown
+	switch {
+	case c.Mode == machine.Forwarding && i.Status == machine.Succeeded, i.Compensation == "", i.Compensation == machine.Failed:
+		status = i.Status
+	case i.Compensation == machine.Succeeded:
+		status = machine.Failed
+	}
+	output := map[string]any{}
+	maps.Copy(output, fromtext.Join(i.EndParams, i.EndText))
+	delete(output, machine.VarElements)
+	output[machine.VarSubStatus] = string(status)
+	delete(output, machine.VarSubChanged)
+	if x.HasChanged() {
+		output[machine.VarSubChanged] = true
+	}
+	return completion{Result: machine.Result{Row: c.Row, Output: output, Status: status}}
+}
+
+// child returns the inner execution at its end; with an error it may be nil.
+func (t *runner) child(ctx context.Context, c machine.Call) (*machine.Execution, error) {
+	if c.Mode == machine.Starting {
+		return t.startChild(ctx, c, nil)
+	}
+	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
+	if err != nil {
+		return nil, err
+	}
+	if len(ids) > 0 {
+		if x, err := t.resumeChild(ctx, ids[0], c); x != nil || err != nil {
+			return x, err
+		}
+	}
+	return t.startChild(ctx, c, ids)
+}
+
+// startChild runs a new inner instance. undone are the earlier ones of the same run, the newest first.
+func (t *runner) startChild(ctx context.Context, c machine.Call, undone []string) (*machine.Execution, error) {
+	if t.depth >= maxDepth {
+		return nil, fmt.Errorf("machines are nested more than %d deep: does %s run itself by way of others?", maxDepth, c.State.StateMachineName)
+	}
+	p, err := t.e.named(ctx, c.State.StateMachineName)
+	if err != nil {
+		return nil, err
+	}
+	if err := t.e.checkServices(p.Machine); err != nil {
+		if t.leavesToOthers(c) {
+			err = refusal{err}
+		}
+		return nil, err
+	}
+	inst := &machine.Instance{ID: sagalog.NewID(time.Now()), MachineID: p.id, Tenant: t.x.Instance.Tenant,
+		ParentID: driver.ChildOf(c.Origin), BusinessKey: c.Row.BusinessKey, StartParams: firstMap(c.Input)}
+	x := machine.New(p.Program, t.e.settings(), inst)
+	in := t.nested(x)
+	if len(undone) >= machine.MaxAttemptRows {
+		in.Repeated = true
+		t.prune(ctx, undone[machine.MaxAttemptRows-1:])
+	}
+	return in.run(ctx, x.Begin(time.Now()))
+}
+
+// prune deletes undone inner instances. The saga does not depend on that, and the log's user may lack the privilege.
+func (t *runner) prune(ctx context.Context, ids []string) {
+	store, ok := t.Store.(sagalog.Pruner)
+	if !ok {
+		return
+	}
+	if err := store.Prune(ctx, ids); err != nil {
+		t.Logger.Debug("saga: earlier attempts of a nested machine stay in the log", "saga", t.Root, "error", err)
+	}
+}
+
+// loadChild reads an inner instance.
+func (t *runner) loadChild(ctx context.Context, id string) (*machine.Execution, error) {
+	log, d, err := t.Log().Load(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return t.e.reload(log, d)
+}
+
+// resumeChild resumes an inner instance that has begun. It returns nil if that was undone before, and another one is to
+// begin.
+func (t *runner) resumeChild(ctx context.Context, id string, c machine.Call) (*machine.Execution, error) {
+	x, err := t.loadChild(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case c.Mode == machine.Forwarding && x.Instance.Compensation == machine.Succeeded:
+		return nil, nil
+	case c.Mode == machine.Forwarding:
+		step, err := x.Forward(time.Now(), firstMap(c.Input), false, t.e.childCompensation(ctx))
+		if errors.Is(err, machine.ErrDone) {
+			return x, nil
+		}
+		if err != nil {
+			return nil, err
+		}
+		return t.nested(x).run(ctx, step)
+	case x.Instance.Live:
+		return t.nested(x).run(ctx, x.Resume(time.Now()))
+	}
+	return x, nil
+}
+
+// nested returns the runner of an inner execution, which runs within the call of the outer one.
+func (t *runner) nested(x *machine.Execution) *runner {
+	in := &runner{Transaction: t.Transaction, e: t.e, x: x, depth: t.depth + 1}
+	in.Machine = x.Machine().Name
+	if t.earlier != nil {
+		in.earlier = t.e.earlierBuild(x, t.earlier)
+	}
+	return in
+}
+
+// run commits a step, and drives the execution to its end.
+func (t *runner) run(ctx context.Context, step machine.Step) (*machine.Execution, error) {
+	if err := t.commit(ctx, &step); err != nil {
+		return nil, err
+	}
+	return t.x, t.drive(ctx, step)
+}
+
+// undoChild compensates the machine that a state has run.
+func (t *runner) undoChild(ctx context.Context, c machine.Call) completion {
+	result := completion{Result: machine.Result{Row: c.Row}}
+	ids, err := t.Log().Children(ctx, driver.ChildOf(c.Origin))
+	if err == nil && len(ids) == 0 {
+		err = t.checkNeverBegan(ctx, c.Origin)
+		if err == nil {
+			result.Status = machine.Succeeded
+			return result
+		}
+	}
+	var x *machine.Execution
+	if err == nil {
+		x, err = t.loadChild(ctx, ids[0])
+	}
+	var step machine.Step
+	if err == nil {
+		step, err = x.Compensate(time.Now(), firstMap(c.Input))
+	}
+	if err == nil {
+		x, err = t.nested(x).run(ctx, step)
+	}
+	if t.stopsFor(err) {
+		return completion{stop: err}
+	}
+	if err != nil && !errors.Is(err, machine.ErrDone) && !errors.Is(err, driver.ErrFault) {
+		result.Failure = t.FailureOf(err)
+		return result
+	}
+	result.Status, result.Output = x.Instance.Compensation, fromtext.Join(mapOrNil(x.Instance.EndParams), x.Instance.EndText)
+	return result
+}
+
+// checkNeverBegan returns an error if the machine of a run may have done something although it is not in the log.
+func (t *runner) checkNeverBegan(ctx context.Context, run *machine.Row) error {
+	name, _ := run.State()
+	p, err := t.e.named(ctx, t.x.Machine().States[name].StateMachineName)
+	if errors.Is(err, sagalog.ErrNotFound) {
+		return nil
+	}
+	if err == nil && !p.Machine.Persist {
+		err = fmt.Errorf("the machine of state row %s is not in the log", run.ID)
+	}
+	return err
+}
+
+func mapOrNil(m map[string]any) any {
+	if m == nil {
+		return nil
+	}
+	return m
+}
+
+// childCompensation returns how the compensation of a row's machine stands.
+func (e *Engine) childCompensation(ctx context.Context) func(origin *machine.Row) (machine.Status, error) {
+	return func(origin *machine.Row) (machine.Status, error) {
+		ids, err := e.Store.Children(ctx, driver.ChildOf(origin))
+		if err != nil || len(ids) == 0 {
+			return "", err
+		}
+		log, err := e.Store.Load(ctx, ids[0])
+		if err != nil {
+			return "", err
+		}
+		return log.Instance.Compensation, nil
+	}
+}
