@@ -3,6 +3,11 @@ package alerts
 import (
 	"testing"
 	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 var (
@@ -151,6 +156,57 @@ func TestRollbackThroughAnyReplicaFiresNothing(t *testing.T) {
 		w.pass(time.Minute)
 		w.requireStatus(ids, "Rollbacked")
 		w.pass(5 * time.Minute)
+	})
+}
+
+// The time-out of these sagas does not fit the 32 bits of Seata's protocol.
+func TestLongTimeOutFiresNothing(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		s.Timeout = month
+		ids := w.startSagas(w.startReplica("a", s), s)
+		w.pass(10 * time.Minute)
+		w.requireStatus(ids, "Begin")
+	})
+}
+
+func TestRepeatedStartFiresNothing(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		r := w.startReplica("a", s)
+		once := saga.StartOptions{BusinessKey: "order 7"}
+		first, err := s.Start(w.Context(), r.engine, 7, once)
+		require.NoError(w, err)
+		w.signal(r, []string{first.ID}, true)
+		for range 7 {
+			w.pass(time.Minute)
+			_, err = s.Start(w.Context(), r.engine, 7, once)
+			require.ErrorIs(w, err, sagalog.ErrExists)
+		}
+	})
+}
+
+// tooManyConnections is PostgreSQL's error at max_connections.
+type tooManyConnections struct{}
+
+func (tooManyConnections) Error() string    { return "sorry, too many clients already" }
+func (tooManyConnections) SQLState() string { return "53300" }
+
+// Recovery keeps to a few connections, but other clients of the database may use them all.
+func TestTakeoverFindsNoConnections(t *testing.T) {
+	run(t, func(w *world) {
+		s := newShipping()
+		old := w.startReplica("a", s)
+		ids := w.startSagas(old, s)
+		next := w.startReplica("b", s)
+		next.pool.FailWith("", tooManyConnections{})
+		old.stop()
+		w.expect(logFails)
+		next.pool.Heal()
+		w.pass(2 * time.Minute)
+		w.signal(next, ids, true)
+		w.pass(time.Minute)
+		w.requireStatus(ids, "Committed")
 	})
 }
 
