@@ -40,6 +40,15 @@ func NewCall(ctx context.Context) *Call {
 	return c
 }
 
+// Header returns the value that the request carries. It differs from the one that the scope has received even if the
+// path has no room for another number: a request with the same value counts as forwarded.
+func (c *Call) Header() string {
+	if s := c.scope; s != nil && c.Path == s.call.Path {
+		return c.String() + ";from=" + strconv.FormatUint(s.id, 36)
+	}
+	return c.String()
+}
+
 // firstNumbers is the range in which a handler's numbering of its calls begins.
 const firstNumbers = 1 << 20
 

@@ -83,6 +83,7 @@ func compare(s *storage.State, r *ext.Receipt) *Mismatch {
 	var (
 		unlisted []uint64   // the scopes that are not exempt
 		working  ext.Digest // those of them with work
+		excused  []uint64   // the scopes below an unverified path, if the receipt has a sum
 		orphan   *storage.Branch
 		orphans  int
 	)
@@ -96,6 +97,8 @@ func compare(s *storage.State, r *ext.Receipt) *Mismatch {
 		if !seen {
 			if t.exempt = isBelow(mark.Path, unverified); !t.exempt {
 				unlisted = append(unlisted, mark.Scope)
+			} else if r.Folded.Count > 0 {
+				excused = append(excused, mark.Scope)
 			}
 		}
 		if !t.exempt && hasWork(b) {
@@ -117,10 +120,12 @@ func compare(s *storage.State, r *ext.Receipt) *Mismatch {
 		}
 	}
 	// A scope without work is in the sum if its call succeeded, and harmless if not.
-	found := uint64(len(unlisted))
+	// So is an excused one, which may have given a receipt although a call above it has not.
+	found := uint64(len(unlisted) + len(excused))
 	optional := slices.DeleteFunc(unlisted, func(scope uint64) bool { return scopes[scope].works })
+	count, sum := r.Folded.Count-working.Count, r.Folded.Sum-working.Sum
 	switch {
-	case hasSubset(optional, r.Folded.Count-working.Count, r.Folded.Sum-working.Sum):
+	case hasSubset(optional, count, sum), len(excused) > 0 && hasSubset(append(excused, optional...), count, sum):
 		return nil
 	case r.Folded.Count > found:
 		return mismatchf(ext.HazardLostBranch, "the coordinator's store has the branches of only %d of the %d calls that the receipt sums up", found, r.Folded.Count)
