@@ -57,7 +57,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 		return ctx, o
 	}
 	o.call = inflight.NewCall(ctx)
-	o.value = o.call.String()
+	o.value = o.call.Header()
 	return context.WithValue(ctx, filterKey{}, o), o
 }
 
@@ -91,6 +91,19 @@ func (o *Outgoing) Done(err error, headers ...map[string][]string) error {
 // Pending is Done for a reply that has begun well, but whose receipt may come only in its trailers.
 func (o *Outgoing) Pending(header map[string][]string) {
 	_ = o.done(nil, false, []map[string][]string{header})
+}
+
+// MayBeCached precedes Done for a call that only reads. If the reply has the receipt of another transaction, a cache has
+// given it, and the service has not run. Then [RequireReceipt] does not apply.
+func (o *Outgoing) MayBeCached(header map[string][]string) {
+	if o.call == nil || len(header[KeyReceipt]) == 0 {
+		return
+	}
+	if r, ok := ext.ParseReceipt(header[KeyReceipt][0]); ok && r.Transaction != xid.ID(o.call.XID) {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		o.required = false
+	}
 }
 
 func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {

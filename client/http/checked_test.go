@@ -6,8 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	nethttp "net/http"
+	"net/http/httptest"
 	"regexp"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -17,6 +20,7 @@ import (
 	_ "modernc.org/sqlite"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/client/carry"
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/client/internal/carrytest"
 	"github.com/qiao-tx/qiao/datasource"
@@ -168,6 +172,68 @@ func TestCheckedTransactions(t *testing.T) {
 			}
 		})
 	}
+}
+
+// From about the tenth hop, calls have the path of their caller.
+func TestALongChain(t *testing.T) {
+	chain := func(last nethttp.RoundTripper) func(*testing.T, carrytest.Func) carrytest.Func {
+		return func(t *testing.T, add carrytest.Func) carrytest.Func {
+			call := put(last, listen(t, joined(handle(add, "ok"))))
+			for range 79 {
+				next := call
+				call = put(ours, listen(t, joined(handle(func(ctx context.Context) error { return errors.Join(add(ctx), next(ctx)) }, "ok"))))
+			}
+			return call
+		}
+	}
+	scenario{80, "", "", chain(ours)}.run(t, "TCC")
+	repeating := &qiaohttp.Transport{Base: twice(nethttp.DefaultTransport)}
+	scenario{81, "orphan-branch", tm.ErrMismatch.Error(), chain(repeating)}.run(t, "TCC")
+}
+
+func get(via nethttp.RoundTripper, url string) carrytest.Func {
+	return put(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+		r = r.Clone(r.Context())
+		r.Method = nethttp.MethodGet
+		return via.RoundTrip(r)
+	}), url)
+}
+
+func TestAReadMayAnswerThatAJobIsStillRunning(t *testing.T) {
+	scenario{0, "", "", func(t *testing.T, _ carrytest.Func) carrytest.Func {
+		return get(ours, listen(t, joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(202) })))
+	}}.run(t, "TCC")
+}
+
+// caching answers all requests with the first reply.
+func caching(next nethttp.Handler) nethttp.HandlerFunc {
+	first := httptest.NewRecorder()
+	var once sync.Once
+	return func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		once.Do(func() { next.ServeHTTP(first, r) })
+		maps.Copy(w.Header(), first.Header())
+		_, _ = w.Write(first.Body.Bytes())
+	}
+}
+
+func TestOnlyAReadMayComeFromACache(t *testing.T) {
+	l := openLedger(t, "TCC", true)
+	demanding := &qiaohttp.Transport{RequireReceipt: true}
+	cached := func() string {
+		return listen(t, caching(joined(handle(func(context.Context) error { return nil }, "ok"))))
+	}
+
+	read := get(demanding, cached())
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, read), "a miss")
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, read), "a hit")
+	require.Empty(t, l.hazard.Load())
+
+	write := put(demanding, cached())
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, write))
+	require.ErrorIs(t, l.app.TM().Run(t.Context(), tm.Options{}, write), carry.ErrNoReceipt)
+
+	withoutMiddleware := get(demanding, listen(t, handle(func(context.Context) error { return nil }, "ok")))
+	require.ErrorIs(t, l.app.TM().Run(t.Context(), tm.Options{}, withoutMiddleware), carry.ErrNoReceipt)
 }
 
 func TestOnlyAWriteJustifiesStatus202(t *testing.T) {

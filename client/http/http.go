@@ -76,11 +76,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 
 // awaited reports whether a commit has to wait for the response to r. Reads and streams may stay open without end.
 func awaited(r *nethttp.Request) bool {
-	switch r.Method {
-	case "", nethttp.MethodGet, nethttp.MethodHead, nethttp.MethodOptions, nethttp.MethodTrace, nethttp.MethodConnect:
-		return false
-	}
-	return r.URL != nil && !isStream(r)
+	return !httpreply.IsSafe(r.Method) && r.Method != nethttp.MethodConnect && r.URL != nil && !isStream(r)
 }
 
 func isStream(r *nethttp.Request) bool {

@@ -105,11 +105,21 @@ func (w *writer) adopt(receipts []string) {
 	}
 }
 
-// checkAccepted reports a handler that promises work for later, when the transaction may have ended.
+// IsSafe reports whether a request with this method only reads, as RFC 9110 defines it.
+func IsSafe(method string) bool {
+	switch method {
+	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace:
+		return true
+	}
+	return false
+}
+
+// checkAccepted reports a handler that promises work for later, when the transaction may have ended. In the reply to a
+// safe method, the status only says that earlier work goes on.
 func (w *writer) checkAccepted(r *http.Request) {
 	ctx := r.Context()
 	// Under other branch types, writes are no branches, so the scope does not see them.
-	if !w.scope.Idle() || w.status != http.StatusAccepted || xid.BranchType(ctx) != xid.TypeAT {
+	if !w.scope.Idle() || w.status != http.StatusAccepted || IsSafe(r.Method) || xid.BranchType(ctx) != xid.TypeAT {
 		return
 	}
 	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
