@@ -38,7 +38,11 @@ func serve(t *testing.T, p carry.Policy) (url string) {
 }
 
 func get(ctx context.Context, url string, header nethttp.Header) (int, string, error) {
-	r, err := nethttp.NewRequestWithContext(ctx, "GET", url, nil)
+	return send(ctx, "GET", url, header)
+}
+
+func send(ctx context.Context, method, url string, header nethttp.Header) (int, string, error) {
+	r, err := nethttp.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		return 0, "", err
 	}

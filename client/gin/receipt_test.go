@@ -20,7 +20,7 @@ import (
 func route(t *testing.T, stacked bool, handler gogin.HandlerFunc) carrytest.Func {
 	gogin.SetMode(gogin.TestMode)
 	router := gogin.New()
-	router.GET("/", gogin.RecoveryWithWriter(nil), qiaogin.Middleware(carry.Policy{}), handler)
+	router.POST("/", gogin.RecoveryWithWriter(nil), qiaogin.Middleware(carry.Policy{}), handler)
 	var h nethttp.Handler = router
 	if stacked {
 		h = qiaohttp.Middleware(h, carry.Policy{})
@@ -28,7 +28,7 @@ func route(t *testing.T, stacked bool, handler gogin.HandlerFunc) carrytest.Func
 	server := httptest.NewServer(h)
 	t.Cleanup(server.Close)
 	return func(ctx context.Context) error {
-		status, body, err := get(ctx, server.URL, nil)
+		status, body, err := send(ctx, "POST", server.URL, nil)
 		if err == nil && status != nethttp.StatusCreated {
 			return fmt.Errorf("status %d: %s", status, body)
 		}
