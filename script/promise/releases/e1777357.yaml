@@ -16,6 +16,10 @@ differences:
     tests: [TestRoundTripsWithEachKindOfArgument/PostgreSQL]
     output: 'expected: 2\s+actual  : 3(?s:.*)WHERE id IN'
     corrects: an UPDATE missed a named row whose undecided change was then undone; to check that takes another read
+  - package: client/gin
+    tests: [TestAcceptedWithoutWork]
+    output: 'Error "status 202: " does not contain "status 500"'
+    corrects: a GET that answered 202, because a job was still running, became a 500 in a checked transaction
 
 shared:
   internal/claim: client/internal/claim
