@@ -66,6 +66,20 @@ func TestALongScriptOfMissesRaisesNoWarningOnASharedStore(t *testing.T) {
 	require.Empty(t, warnings.Take())
 }
 
+// Where the coordinator proves no answer, a second attempt has to give the same one. This statement never does.
+func TestAStatementThatNamesOtherRowsInEachAttemptEnds(t *testing.T) {
+	node := twoOn(t, testenv.Redis(t).StoreFlags())[0]
+	r := openRivals(t, place{"SQLite", "sqlite", testenv.SQLite(t)}, node, datasource.Config{})
+	r.define("CREATE TABLE ticket (id TEXT PRIMARY KEY DEFAULT (hex(randomblob(8))), seats INT CHECK (seats > 0))")
+	caller := r.begin()
+	warnings := caller.collectWarnings()
+	ctx, cancel := context.WithTimeout(caller.ctx, patience)
+	defer cancel()
+	_, err := r.db.ExecContext(ctx, "INSERT INTO ticket (seats) VALUES (0) ON CONFLICT (id) DO UPDATE SET seats = 1")
+	require.ErrorContains(t, err, "CHECK constraint failed")
+	require.Len(t, warnings.Take(), 1)
+}
+
 func TestWorkAfterASnapshotFailsNoMiss(t *testing.T) {
 	r := rivalsOnPostgreSQL(t, servertest.Start(t), datasource.Config{})
 	seller, reader := r.begin(), r.begin()

@@ -17,6 +17,9 @@ import (
 const (
 	// maxLateRechecks bounds how often rows are read again after the deadline, because they were free but not proven clean.
 	maxLateRechecks = 8
+	// maxUnconfirmed bounds the answers that a later attempt was to repeat, and has not. A statement whose keys are generated
+	// at random never does.
+	maxUnconfirmed = 3
 	// rollbackWait is how long a rollback may take before the waiter's own locks are suspected.
 	rollbackWait = time.Second
 )
@@ -62,7 +65,9 @@ func (w *decisionWait) needsLastLook() bool {
 // check returns nil if the answer stands, and retry.Outdated or Undecided if the statement must run again.
 func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 	if len(a.accepted) > 0 {
-		if reason, ok := a.accepted[d.identity()]; ok {
+		id := d.identity()
+		if reason, ok := a.accepted[id]; ok {
+			delete(a.unconfirmed, id)
 			return a.warn(ctx, d, reason)
 		}
 	}
@@ -105,6 +110,8 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 		case found == sameAnswer: // the next request proves it
 		case how == never:
 			return a.judge(ctx, w, found, waited)
+		case w.needsLastLook() && len(a.unconfirmed) >= maxUnconfirmed:
+			return a.warn(ctx, d, errors.New("no two of its attempts have given the same answer about the same rows"))
 		default:
 			return a.runAgain(w, how)
 		}
@@ -121,6 +128,7 @@ func (a *Checker) mayRecheck(w *decisionWait) bool {
 func (a *Checker) runAgain(w *decisionWait, how rerun) error {
 	if w.needsLastLook() { // which the next attempt is
 		a.accept(w.dependency, nil)
+		a.unconfirmed[w.identity()] = true
 	}
 	if how == afterEnd || how == afterRestart {
 		return &Undecided{func() error { return nil }}
@@ -203,6 +211,7 @@ func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seen tim
 func (a *Checker) accept(d *dependency, warning error) {
 	if a.accepted == nil {
 		a.accepted = map[string]error{}
+		a.unconfirmed = map[string]bool{}
 	}
 	a.accepted[d.identity()] = warning
 }

@@ -47,6 +47,8 @@ type Checker struct {
 	// accepted has the identities of dependencies that need no further check: with nil if an earlier attempt has proved
 	// the answer, and otherwise with the reason for a warning.
 	accepted map[string]error
+	// unconfirmed are those of them for which the statement has run again, and which no later attempt has had.
+	unconfirmed map[string]bool
 }
 
 // NewChecker returns that of a new transaction.
