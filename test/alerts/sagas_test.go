@@ -64,11 +64,11 @@ func TestLogIsDown(t *testing.T) {
 	}
 }
 
-// lockTimeout is PostgreSQL's error after lock_timeout.
-type lockTimeout struct{}
+// postgresError is an error with a SQLSTATE.
+type postgresError struct{ state, text string }
 
-func (lockTimeout) Error() string    { return "lock timeout" }
-func (lockTimeout) SQLState() string { return "55P03" }
+func (e postgresError) Error() string    { return e.text }
+func (e postgresError) SQLState() string { return e.state }
 
 // A replica that is frozen inside a write neither releases its sagas nor is scraped, and its locks stop their takeover.
 // Package saga tests those locks on real databases; here the statement that would meet them fails.
@@ -78,7 +78,7 @@ func TestFrozenReplicaKeepsItsSagas(t *testing.T) {
 		frozen := w.startReplica("a", s)
 		healthy := w.startReplica("b", s)
 		w.startSagas(frozen, s)
-		healthy.pool.FailWith("UPDATE qiao_saga_node SET epoch", lockTimeout{})
+		healthy.pool.FailWith("UPDATE qiao_saga_node SET epoch", postgresError{"55P03", "lock timeout"})
 		frozen.pool.Fail("")
 		frozen.stop()
 		w.expect(unowned)
@@ -186,12 +186,6 @@ func TestRepeatedStartFiresNothing(t *testing.T) {
 	})
 }
 
-// tooManyConnections is PostgreSQL's error at max_connections.
-type tooManyConnections struct{}
-
-func (tooManyConnections) Error() string    { return "sorry, too many clients already" }
-func (tooManyConnections) SQLState() string { return "53300" }
-
 // Recovery keeps to a few connections, but other clients of the database may use them all.
 func TestTakeoverFindsNoConnections(t *testing.T) {
 	run(t, func(w *world) {
@@ -199,7 +193,7 @@ func TestTakeoverFindsNoConnections(t *testing.T) {
 		old := w.startReplica("a", s)
 		ids := w.startSagas(old, s)
 		next := w.startReplica("b", s)
-		next.pool.FailWith("", tooManyConnections{})
+		next.pool.FailWith("", postgresError{"53300", "sorry, too many clients already"})
 		old.stop()
 		w.expect(logFails)
 		next.pool.Heal()
