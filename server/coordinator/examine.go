@@ -26,6 +26,7 @@ func (c *Coordinator) Examine(ctx context.Context, s *storage.State) ext.Report 
 	case b == nil:
 		return ext.Report{}
 	case txn.Parked(s):
+		c.awaitLane(ctx, s.XID)
 		return c.examineParked(ctx, s, b)
 	case b.Type == protocol.TypeSaga:
 		return c.inquire(s, b)
@@ -84,7 +85,7 @@ func (c *Coordinator) checkWaiting(clients Inquirer, o *txn.Order, a txn.Answer)
 	return a
 }
 
-// countRound counts the rounds of a transaction whose answers have not reached its lane.
+// countRound counts the rounds of a transaction whose answers its lane has not handled.
 func (c *Coordinator) countRound(x string, delta int) {
 	s := c.shard(x)
 	s.mu.Lock()
@@ -94,6 +95,23 @@ func (c *Coordinator) countRound(x string, delta int) {
 	}
 	if s.rounds[x] += delta; s.rounds[x] == 0 {
 		delete(s.rounds, x)
+	}
+}
+
+// laneWait bounds awaitLane, since a lane may be waiting for the store.
+const laneWait = time.Second
+
+// awaitLane waits for the lane of a transaction to stop running. A lane replies before it stops, so a caller that
+// examines the transaction right after a reply would take the rest of that run for a call in flight.
+func (c *Coordinator) awaitLane(ctx context.Context, x string) {
+	stopped := c.shard(x).whenStopped(x)
+	if stopped == nil {
+		return
+	}
+	select {
+	case <-stopped:
+	case <-ctx.Done():
+	case <-time.After(laneWait):
 	}
 }
 

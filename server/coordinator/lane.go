@@ -41,6 +41,8 @@ type lane struct {
 	running bool
 	idle    bool
 	waiters []waiter
+	// stopped, if not nil, is closed when the lane stops running.
+	stopped chan struct{}
 	// begun is what the transaction began as, while nobody waits for its begin and that is not durable. Until then
 	// the lane stays.
 	begun atomic.Pointer[storage.State]
@@ -137,12 +139,30 @@ func (l *lane) take() bool {
 		return true
 	}
 	l.running = false
+	if l.stopped != nil {
+		close(l.stopped)
+		l.stopped = nil
+	}
 	if r.state != nil && (!r.state.Exists() || r.state.Finished()) {
 		r.state = nil
 	}
 	r.remembered = r.state != nil
 	s.markIdle(l)
 	return false
+}
+
+// whenStopped returns a channel that is closed when the transaction's lane stops running, or nil if it does not run.
+func (s *laneShard) whenStopped(x string) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.lanes[x]
+	if l == nil || !l.running {
+		return nil
+	}
+	if l.stopped == nil {
+		l.stopped = make(chan struct{})
+	}
+	return l.stopped
 }
 
 // markIdle handles a lane that has stopped running. It is dropped, unless callers wait in it, its begin is not yet

@@ -178,6 +178,23 @@ func TestAnAnswerComesAfterWhatPeopleSee(t *testing.T) {
 	})
 }
 
+// The answer to an action leaves while its lane still runs, which is no call in flight.
+func TestNoCallIsInFlightAfterTheAnswerToARetry(t *testing.T) {
+	inBubble(t, Config{}, func(t *testing.T, b *bench) {
+		x := b.begin(time.Minute)
+		b.register(x, protocol.TypeAT, "db", "t:7")
+		b.rms.answerWith(dirty)
+		b.ask(java, rollbackOf(x))
+		examined := make(chan ext.Report, 1)
+		b.c.Act(x, operator.Action{Kind: operator.Retry, Reason: "it hangs"}, "127.0.0.1:999", func(error) {
+			s := b.load(x)
+			go func() { examined <- b.c.Examine(t.Context(), &s) }()
+			time.Sleep(time.Millisecond) // the operator is quicker than the lane
+		})
+		require.False(t, (<-examined).Busy)
+	})
+}
+
 // An undecided transaction can be rolled back, and not be committed; a commit that comes
 // later is told.
 func TestAnOperatorRollsBack(t *testing.T) {

@@ -80,11 +80,11 @@ func (r *round) answered(a txn.Answer) {
 	r.mu.Unlock()
 	if complete {
 		r.c.enqueue(r.xid, &r.answers, r)
-		r.c.countRound(r.xid, -1) // the lane runs until the answers are stored
 	}
 }
 
 func (r *round) onReply(_ txn.Reply, err error) {
+	r.c.countRound(r.xid, -1)
 	if err != nil {
 		r.c.expireWaiters(r.xid)
 	}
