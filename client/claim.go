@@ -8,6 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/rm"
 )
 
 // claim is a claim.Func.
@@ -18,7 +19,10 @@ func (b branches) claim(ctx context.Context, r claim.Request, delivery string) (
 		xid:     r.XID, key: r.ID, needs: ext.CanClaim, head: ext.Claim{Delivery: delivery, RequestKey: r.ID}.Head(),
 	})
 	if errors.Is(err, errors.ErrUnsupported) {
-		return false, fmt.Errorf("%s: the coordinator is Java's or an older Qiao: upgrade all its nodes", op)
+		return false, fmt.Errorf("%s: %w: the coordinator is Java's or an older Qiao: upgrade all its nodes", op, errors.ErrUnsupported)
+	}
+	if errors.Is(err, rm.ErrNotActive) {
+		return false, fmt.Errorf("%w: %w", claim.ErrDecided, err)
 	}
 	return err == nil && result.Lockable, err
 }

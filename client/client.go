@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/client/internal/claim"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/compress"
@@ -30,6 +31,7 @@ type Client struct {
 	hazards   reporter
 	leases    leases
 	shortened shortenedTimeouts
+	olderNode sync.Once // of warnOfOlderNode
 	traces    tracing.Branches
 	tm        *tm.Manager
 	timeouts  atomic.Pointer[timeouts]
@@ -81,6 +83,7 @@ func Open(ctx context.Context, cfg Config) (*Client, error) {
 	phaseTwo := phasetwo.NewContext(hazard.NewContext(running, &c.hazards.Client), phasetwo.Options{FloatNumbers: cfg.FloatNumbers})
 	c.handle = func(conn *rpc.Conn, r rpc.Request) { c.phaseTwo.submit(phaseTwo, conn, r) }
 	claim.Serve(running, branches{c}.claim)
+	branches{c}.AfterClose(preset.Adopt(cfg.safeguards))
 	c.spawn(func() { c.watchNodes(running) })
 	c.spawn(func() { c.tm.Probe(running) })
 	if cfg.TM.RollbackIfGone {

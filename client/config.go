@@ -35,6 +35,13 @@ type Config struct {
 	// cluster. Default "default_tx_group".
 	Group string
 
+	// Preset gives the transaction manager, the data sources and the filters the safe defaults of that number. Use 1, the
+	// newest: a released preset never changes. Settings that are not zero take precedence. Filters have no client, so they
+	// follow every open one of the process. Zero means no preset. See docs/preset.md.
+	Preset int
+	// Without turns safeguards of the Preset off, as in Without: client.LockedReads | client.StrictWrites.
+	Without Safeguard
+
 	// TLS, when not nil, encrypts the connections to a Qiao server that has a certificate.
 	// RootCAs are the authorities that issued it (nil: the system's), Certificates the client's
 	// own, if the server wants one. ServerName is filled in from each node's address.
@@ -89,6 +96,7 @@ type Config struct {
 
 	codec, compressor byte // the ids of Codec and Compressor
 	centre            *centreConfig
+	safeguards        Safeguard // those of Preset that are not turned off
 	// dial connects to a node. Nil: over TCP, with TLS if that is set.
 	dial func(ctx context.Context, address string) (net.Conn, error)
 }
@@ -122,6 +130,10 @@ func (cfg Config) withDefaults() (Config, error) {
 		cfg.Group = defaultGroup
 	}
 	cfg, err := cfg.withEncoding()
+	if err != nil {
+		return cfg, err
+	}
+	cfg, err = cfg.withPreset()
 	if err != nil {
 		return cfg, err
 	}

@@ -257,6 +257,7 @@ func (c *Client) handshake(ctx context.Context, l *link) error {
 		return fmt.Errorf("%w the application %q: %s", errRefused, c.cfg.ApplicationID, reason(cmp.Or(tmResult.Message, welcome.Reason)))
 	}
 	l.can = welcome.Capabilities
+	c.warnOfOlderNode(l)
 	for {
 		// The generation is read before the resources, so that one added between the two is at worst registered
 		// twice.

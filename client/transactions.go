@@ -25,9 +25,12 @@ const unnamed = "default"
 func (t transactions) Begin(ctx context.Context, name string, timeout time.Duration) (string, error) {
 	check := txlabel.CheckOf(ctx)
 	millis, long := ext.SplitTimeout(timeout)
+	more := ext.Begin{
+		BusinessKey: txlabel.Key.From(ctx), RetryOf: check.RetryOf, Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: long,
+	}
 	answer, err := t.call(ctx, "begin", request{
 		message: &protocol.GlobalBegin{TimeoutMillis: millis, Name: cmp.Or(name, unnamed)},
-		head:    ext.Begin{BusinessKey: txlabel.Key.From(ctx), Checked: check.Checked, KeepAlive: check.KeepAliveUntil != nil, Timeout: long}.Head(),
+		head:    more.Head(),
 		prefers: ext.CanWaitLong.If(long.Valid),
 	})
 	if err != nil {

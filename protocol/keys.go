@@ -8,6 +8,8 @@ const (
 	HeadAgain        = "qiao-again"
 	HeadBusinessKey  = "qiao-key"
 	HeadBusy         = "qiao-busy"
+	HeadCall         = "qiao-call"
+	HeadCalls        = "qiao-calls"
 	HeadCapabilities = "qiao-capabilities"
 	HeadCause        = "qiao-cause"
 	HeadChannel      = "qiao-channel"
@@ -47,6 +49,7 @@ const (
 	HeadRelease      = "qiao-release"
 	HeadRequest      = "qiao-request"
 	HeadReserve      = "qiao-reserve"
+	HeadRetryOf      = "qiao-retry-of"
 	HeadServers      = "qiao-servers"
 	HeadShared       = "qiao-shared"
 	HeadSharing      = "qiao-sharing"
@@ -58,6 +61,7 @@ const (
 	HeadUndelivered  = "qiao-undelivered"
 	HeadUnnamed      = "qiao-unnamed"
 	HeadWait         = "qiao-wait"
+	HeadXAFailure    = "qiao-xa-failure"
 )
 
 // Level is the value of HeadLevel. It does not change: HeadCapabilities says what a peer supports.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -15,6 +16,9 @@ import (
 // The contexts of the other functions are then cancelled, and Run or the reply waits up to 3 s for them to return.
 // A retry begins only when they have. fn may itself call Tx.Commit or Tx.Rollback, with the context that it was given:
 // that call does not wait for fn.
+//
+// Under client.Config.Preset, the context of fn keeps the deadline of ctx, but does not end when ctx is cancelled. So fn
+// survives a deferred cancel, and a time-out middleware.
 //
 // Where nothing would wait, as outside of a transaction, Go calls fn itself and returns its error. Otherwise an error
 // means that fn does not run, because another one has failed, or the function or handler has returned.
@@ -32,27 +36,46 @@ func (t *Tx) stopTasks(ctx context.Context) { t.work.StopTasks(ctx, t.manager.lo
 // payment that records its refusal. Without it such work is a mismatch. A call whose reply is lost is never accepted.
 func AcceptErrors(ctx context.Context) context.Context { return inflight.AcceptErrors(ctx) }
 
-var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; upgrade it, or unset tm.Config.Checked", ErrRefused)
+var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; "+
+	"upgrade it, or unset tm.Config.Checked and, under a preset, set Without: client.CheckedCommits", ErrRefused)
 
 // newCheck returns what the commit request says about the transaction's work.
 func (t *Tx) newCheck() *txlabel.Check {
 	scope := t.work
-	if scope.Idle() && !scope.Checked() {
-		return new(txlabel.Check)
+	commit := ext.Commit{RollbackOnXAFailure: scope.Has(preset.PreparedBranches)}
+	if !scope.Idle() || scope.Checked() {
+		commit.Receipt = new(scope.Receipt())
+		commit.Checked = scope.Checked()
+		commit.Calls = scope.CallNames()
 	}
-	return &txlabel.Check{Commit: ext.Commit{Receipt: new(scope.Receipt()), Checked: scope.Checked()}}
+	return &txlabel.Check{Commit: commit}
 }
 
 // applyVerdict reports the result of the comparison, and adds it to outcome, the error of an answered commit.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
+	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key}
 	switch {
 	case check.Mismatch != "" && check.Checked && outcome != nil:
-		hazard.Log(ctx, ext.Hazard{Kind: check.Kind.WhenRefused(), XID: t.xid, Cause: check.Mismatch})
-		return fmt.Errorf("%w: %w: %s", outcome, ErrMismatch, check.Mismatch)
+		found.Kind = check.Kind.WhenRefused()
+		hazard.Log(ctx, found)
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		t.orphaned = check.Call
+		return fmt.Errorf("%w: %w: %s%s", outcome, ErrMismatch, check.Mismatch, t.keySuffix())
 	case check.Mismatch != "":
-		hazard.Log(ctx, ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch})
+		hazard.Log(ctx, found)
 	case check.Checked && check.Answered && !check.Compared && outcome == nil:
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUnchecked, XID: t.xid, Cause: "an older node has committed the transaction without comparing its receipt"})
+		found.Kind = ext.HazardUnchecked
+		found.Cause = "an older node has committed the transaction without comparing its receipt"
+		hazard.Report(ctx, found)
 	}
 	return outcome
+}
+
+// keySuffix ends the error of a refusal with the business key, if there is one.
+func (t *Tx) keySuffix() string {
+	if t.key == "" {
+		return ""
+	}
+	return fmt.Sprintf(" (business key %q)", t.key)
 }

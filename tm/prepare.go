@@ -105,7 +105,7 @@ func (t *Tx) unprepare() {
 
 func (t *Tx) whyNotCommit(ctx context.Context) error {
 	if doom := t.rollbackOnly.Load(); doom != nil {
-		return fmt.Errorf("%s is rolled back: %w: %w", t.xid, ErrRollbackOnly, *doom)
+		return fmt.Errorf("%s is rolled back: %w: %w%s", t.xid, ErrRollbackOnly, *doom, t.keySuffix())
 	}
 	if t.expired() {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)

@@ -81,7 +81,7 @@ func TestCommitAwaitsWork(t *testing.T) {
 		"a call that fails": {
 			takes: time.Second, logged: "POST /credit",
 			work: func(ctx context.Context, _ *testing.T) {
-				finish(inflight.StartCall(xid.FromContext(ctx), "POST /credit"), errBusiness)
+				finish(inflight.StartCall(ctx, "POST /credit"), errBusiness)
 			},
 		},
 	} {
@@ -180,7 +180,7 @@ func TestRollbackOnFailedCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := tm.NewManager(newRecorder(), tm.Config{RollbackOnFailedCall: true})
 		require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-			call := inflight.StartCall(xid.FromContext(ctx), "POST /credit")
+			call := inflight.StartCall(ctx, "POST /credit")
 			time.AfterFunc(time.Second, func() { call.Done(errBusiness) })
 			return nil
 		}), errBusiness)
@@ -192,7 +192,7 @@ func TestIgnoreRunningCalls(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m, start := tm.NewManager(newRecorder(), tm.Config{IgnoreRunningCalls: ignores}), time.Now()
 			require.ErrorIs(t, m.Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
-				inflight.StartCall(xid.FromContext(ctx), "POST /poll")
+				inflight.StartCall(ctx, "POST /poll")
 				write, err := inflight.StartWrite(xid.FromContext(ctx), "a credit")
 				time.AfterFunc(time.Second, func() { write.Done(nil) })
 				return err

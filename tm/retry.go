@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 const (
@@ -27,8 +28,9 @@ var (
 // launchWithRetries runs fn in one transaction after another, as opts allow, and returns the error of the last.
 func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(ctx context.Context) error) error {
 	first := cmp.Or(max(opts.RetryDelay, 0), defaultRetryDelay)
+	var earlier inflight.Attempts
 	for n := 0; ; n++ {
-		tx, err := m.launch(ctx, opts, fn)
+		tx, err := m.launch(ctx, opts, earlier, fn)
 		if tx == nil || err == nil || ctx.Err() != nil {
 			return err
 		}
@@ -50,6 +52,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		case !again:
 			return err
 		}
+		earlier = tx.attempts()
 		delay := backoff.Delay(n, first, max(first, maxRetryGrowth*first))
 		select {
 		case <-time.After(delay/2 + rand.N(delay)): // with jitter, or those that conflicted would meet again
@@ -57,6 +60,13 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 			return errors.Join(err, whyEnded(ctx))
 		}
 	}
+}
+
+// attempts returns what the next attempt has to know of this one, and of those before it.
+func (t *Tx) attempts() inflight.Attempts {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.work.Attempts(t.orphaned)
 }
 
 // awaitAttempt returns nil once nothing is left of the transaction that the next attempt could overlap.

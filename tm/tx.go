@@ -13,6 +13,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -51,6 +52,7 @@ type ConflictTeller interface {
 type Manager struct {
 	coordinator Coordinator
 	cfg         Config
+	safeguards  preset.Safeguard // of the coordinator's client
 	log         *slog.Logger
 	degrade     *degrade
 	timeout     atomic.Int64 // of transactions that name none, a time.Duration
@@ -71,6 +73,9 @@ func NewManager(c Coordinator, cfg Config) *Manager {
 	}
 	m := &Manager{coordinator: c, cfg: cfg, log: cfg.Logger, degrade: newDegrade(cfg.DegradeCheck, cfg.Logger)}
 	m.open = &txSet{txs: make(map[*Tx]struct{})}
+	if p, ok := c.(preset.Provider); ok {
+		m.safeguards = p.Safeguards()
+	}
 	m.SetTimeout(cfg.Timeout)
 	return m
 }
@@ -123,6 +128,8 @@ type Tx struct {
 	exit    func(error) // the Guard's
 	// work is what this process has under way in the transaction.
 	work *inflight.Scope
+	// earlier are the attempts that Run has made before this one.
+	earlier inflight.Attempts
 	// ended is closed by untrack.
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
@@ -137,6 +144,8 @@ type Tx struct {
 	// status is the answer that has confirmed the commit or the rollback.
 	status protocol.GlobalStatus
 	hooks  []Hook
+	// orphaned is the name of the call for which the coordinator has refused the commit.
+	orphaned string
 	// expiry untracks a Tx that its owner abandons.
 	expiry *time.Timer
 }
@@ -145,7 +154,7 @@ type Tx struct {
 // must Commit or Rollback it. A failed Begin leaves nothing behind that a
 // time-out would not end, so it may be retried.
 func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
-	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false)
+	t, err := m.beginCapped(ctx, opts, math.MaxInt64, false, inflight.Attempts{})
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +166,7 @@ func (m *Manager) Begin(ctx context.Context, opts Options) (*Tx, error) {
 }
 
 // beginCapped is Begin with an upper limit on the time-out, for a transaction that nobody can commit later.
-func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool) (*Tx, error) {
+func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Duration, keepAlive bool, earlier inflight.Attempts) (*Tx, error) {
 	timeout := opts.Timeout
 	if timeout == 0 {
 		timeout = time.Duration(m.timeout.Load())
@@ -172,7 +181,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 	}
 	timeout = (min(timeout, longest) + time.Millisecond - 1).Truncate(time.Millisecond)
 	t := &Tx{
-		manager: m, name: opts.Name, key: opts.BusinessKey, timeout: timeout,
+		manager: m, name: opts.Name, key: opts.BusinessKey, timeout: timeout, earlier: earlier,
 		exit: func(error) {}, hooks: slices.Concat(m.cfg.Hooks, opts.Hooks),
 	}
 	if err := m.begin(ctx, t, keepAlive); err != nil {
@@ -198,7 +207,7 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 	m.notify(t.hooks, "before begin", func(h Hook) func() { return bind(ctx, h.BeforeBegin, t.info()) })
 	t.started = time.Now()
 	t.ended = make(chan struct{})
-	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}}
+	check := txlabel.Check{Commit: ext.Commit{Checked: m.cfg.Checked}, RetryOf: t.earlier.LastXID}
 	if keepAlive {
 		check.KeepAliveUntil = t.ended
 	}
@@ -208,10 +217,9 @@ func (m *Manager) begin(ctx context.Context, t *Tx, keepAlive bool) error {
 		return err
 	}
 	t.xid = x
-	t.work = inflight.OpenChecked(x, m.cfg.Checked)
-	if m.cfg.IgnoreRunningCalls {
-		t.work.IgnoreCalls()
-	}
+	t.work = inflight.OpenWith(x, inflight.Settings{
+		Checked: m.cfg.Checked, IgnoreCalls: m.cfg.IgnoreRunningCalls, Safeguards: m.safeguards, BusinessKey: t.key, Earlier: t.earlier,
+	})
 	t.running.Store(true)
 	m.open.add(t)
 	err = m.refusal(ctx) // Shutdown may have begun meanwhile, and not have seen the transaction

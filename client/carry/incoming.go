@@ -66,6 +66,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		in.scope.Fail(panicked)
 		final, failure := in.scope.End(ctx)
 		in.scope.StopTasks(ctx, slog.Default())
+		in.revoke(ctx, failure != nil)
 		if err == nil {
 			err = failure
 		}

@@ -40,8 +40,11 @@ type Outgoing struct {
 
 	mu       sync.Mutex
 	required bool
+	reads    bool
 	answered bool
-	receipt  *ext.Receipt
+	// stored means that the reply has the receipt of another transaction.
+	stored  bool
+	receipt *ext.Receipt
 }
 
 // Send begins a call, which must be made with the returned context. name identifies the called method in errors.
@@ -57,6 +60,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 		return ctx, o
 	}
 	o.call = inflight.NewCall(ctx)
+	o.call.Describe(name, "")
 	o.value = o.call.Header()
 	return context.WithValue(ctx, filterKey{}, o), o
 }
@@ -77,7 +81,19 @@ func (o *Outgoing) Replace(header map[string][]string) [][2]string {
 	if pairs == nil {
 		return nil
 	}
+	if key := idempotencyKey(header); key != "" && o.call != nil && !o.onlyReads() {
+		o.call.Describe(o.name, key)
+	}
 	return append(pairs, [2]string{KeyCall, o.value})
+}
+
+func idempotencyKey(header map[string][]string) string {
+	for key, values := range header {
+		if strings.EqualFold(key, "Idempotency-Key") || strings.EqualFold(key, "X-Idempotency-Key") {
+			return strings.Join(values, ",")
+		}
+	}
+	return ""
 }
 
 // Done records the call's outcome, and returns the error for the application: err, or why a success cannot count.
@@ -93,17 +109,18 @@ func (o *Outgoing) Pending(header map[string][]string) {
 	_ = o.done(nil, false, []map[string][]string{header})
 }
 
-// MayBeCached precedes Done for a call that only reads. If the reply has the receipt of another transaction, a cache has
+// MayBeCached precedes Replace for a call that only reads. If the reply has the receipt of another transaction, a cache has
 // given it, and the service has not run. Then [RequireReceipt] does not apply.
-func (o *Outgoing) MayBeCached(header map[string][]string) {
-	if o.call == nil || len(header[KeyReceipt]) == 0 {
-		return
-	}
-	if r, ok := ext.ParseReceipt(header[KeyReceipt][0]); ok && r.Transaction != xid.ID(o.call.XID) {
-		o.mu.Lock()
-		defer o.mu.Unlock()
-		o.required = false
-	}
+func (o *Outgoing) MayBeCached() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.reads = true
+}
+
+func (o *Outgoing) onlyReads() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.reads
 }
 
 func (o *Outgoing) done(err error, due bool, headers []map[string][]string) error {
@@ -113,32 +130,49 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ctx := o.context()
-	receipt, failed := takeReceipt(o.call.XID, headers)
-	if failed && err == nil {
+	receipt, kind := takeReceipt(o.call.XID, headers)
+	if kind == revoked && err == nil {
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
 	}
 	o.answered = true
 	if receipt != nil {
 		o.receipt = receipt
 	}
+	o.stored = o.stored || kind == foreign
 	switch {
 	case err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx)):
 		o.call.Withdraw()
 	case o.receipt != nil:
 		o.call.Accept(*o.receipt)
+	case o.stored && o.reads:
+		o.call.Unverified()
 	case o.required && due:
 		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
 		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error()})
 		inflight.ScopeOf(ctx).Fail(err)
 		o.call.Withdraw()
+	case o.stored:
+		o.call.Replayed()
 	default:
 		o.call.Unverified()
 	}
 	return err
 }
 
-// takeReceipt removes all receipts from headers, and returns the last that is valid for transaction x.
-func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, failed bool) {
+// receiptKind says what a reply has under KeyReceipt.
+type receiptKind uint8
+
+const (
+	absent receiptKind = iota
+	// foreign is a receipt of another transaction.
+	foreign
+	valid
+	// revoked is failedReceipt.
+	revoked
+)
+
+// takeReceipt removes all receipts from headers. The last that concerns transaction x counts.
+func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, kind receiptKind) {
 	for _, header := range headers {
 		for key, values := range header {
 			if !strings.EqualFold(key, KeyReceipt) {
@@ -147,15 +181,19 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 			delete(header, key)
 			for text := range strings.SplitSeq(strings.Join(values, ","), ",") {
 				text = strings.TrimSpace(text)
-				if r, ok := ext.ParseReceipt(text); ok && r.Transaction == xid.ID(x) {
-					receipt, failed = &r, false
-				} else if text == failedReceipt(x) {
-					receipt, failed = nil, true
+				r, ok := ext.ParseReceipt(text)
+				switch {
+				case ok && r.Transaction == xid.ID(x):
+					receipt, kind = &r, valid
+				case text == failedReceipt(x):
+					receipt, kind = nil, revoked
+				case ok && kind == absent:
+					kind = foreign
 				}
 			}
 		}
 	}
-	return receipt, failed
+	return receipt, kind
 }
 
 // failedReceipt revokes a provisional receipt. Aborting the reply is not enough, since frameworks recover from that.

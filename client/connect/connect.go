@@ -72,10 +72,13 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		return next(ctx, request)
 	}
 	if spec := request.Spec(); spec.IdempotencyLevel != goconnect.IdempotencyNoSideEffects {
-		op := inflight.StartCall(xid.FromContext(ctx), spec.Procedure)
+		op := inflight.StartCall(ctx, spec.Procedure)
 		defer func() { op.Done(err) }()
 	}
 	ctx, call := carry.Send(ctx, request.Spec().Procedure, nil)
+	if request.Spec().IdempotencyLevel == goconnect.IdempotencyNoSideEffects {
+		call.MayBeCached()
+	}
 	if err := callfault.Inject(ctx, callfault.RPC, request.Spec().Procedure, func() { _, _ = callWithHeaders(ctx, call, next, request) }); err != nil {
 		return nil, call.Done(goconnect.NewError(goconnect.CodeUnavailable, err))
 	}

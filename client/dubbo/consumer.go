@@ -54,7 +54,7 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 // invoke sends a call. Java's exceptions come as results of generic calls over triple; without an error the transaction would
 // commit what the provider did not do.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
-	op := inflight.StartCall(xid.FromContext(ctx), inv.MethodName()) // of a stream, only its opening
+	op := inflight.StartCall(ctx, inv.MethodName()) // of a stream, only its opening
 	defer op.Done(nil)                                               // after a panic
 	ctx, call := send(ctx, next, inv)
 	if err := injectFault(ctx, next, inv); err != nil {

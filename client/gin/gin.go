@@ -49,7 +49,7 @@ func Middleware(p carry.Policy) gogin.HandlerFunc {
 			httpreply.ServeUnwrapped(ctx, c.Writer, in, c.Next)
 			return
 		}
-		w := &writer{ResponseWriter: c.Writer, size: c.Writer.Size()}
+		w := &writer{ResponseWriter: c.Writer, scope: inflight.ScopeOf(ctx), size: c.Writer.Size()}
 		defer func() { c.Writer = w.ResponseWriter }()
 		httpreply.Serve(sink{c.Writer, w}, c.Request, in, func(held nethttp.ResponseWriter, r *nethttp.Request) {
 			w.held, c.Writer, c.Request = held, w, r

@@ -6,13 +6,17 @@ import (
 	nethttp "net/http"
 
 	gogin "github.com/gin-gonic/gin"
+
+	"github.com/qiao-tx/qiao/client/internal/httpreply"
+	"github.com/qiao-tx/qiao/internal/inflight"
 )
 
 // writer is gin's ResponseWriter on top of one that holds the reply back. The embedded one keeps the status.
 type writer struct {
 	gogin.ResponseWriter
-	held nethttp.ResponseWriter
-	size int // -1 until the header is written
+	held  nethttp.ResponseWriter
+	scope *inflight.Scope
+	size  int // -1 until the header is written
 }
 
 func (w *writer) Unwrap() nethttp.ResponseWriter { return w.held }
@@ -22,6 +26,8 @@ func (w *writer) Written() bool                  { return w.size >= 0 }
 func (w *writer) WriteHeader(status int) {
 	if !w.Written() {
 		w.ResponseWriter.WriteHeader(status)
+	} else if w.Status() < nethttp.StatusBadRequest {
+		httpreply.NoteLateStatus(w.scope, status)
 	}
 }
 

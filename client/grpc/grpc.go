@@ -57,7 +57,7 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	if xid.Owner(ctx) == "" {
 		return invoke(ctx, method, request, reply, conn, opts...)
 	}
-	op := inflight.StartCall(xid.FromContext(ctx), method)
+	op := inflight.StartCall(ctx, method)
 	defer func() { op.Done(err) }()
 	ctx, call := outgoing(ctx, method)
 	if err := callfault.Inject(ctx, callfault.RPC, method, func() { _ = invoke(ctx, method, request, reply, conn, opts...) }); err != nil {

@@ -50,6 +50,9 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		name += " " + r.URL.Host + r.URL.Path
 	}
 	sending, call := carry.Send(ctx, name, r.Header)
+	if httpreply.IsSafe(r.Method) {
+		call.MayBeCached()
+	}
 	r = r.Clone(sending) // a RoundTripper must not change its request
 	if r.Header == nil {
 		r.Header = make(nethttp.Header, 3)
@@ -58,7 +61,7 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
 	if awaited(r) {
-		op := inflight.StartCall(xid.FromContext(ctx), name)
+		op := inflight.StartCall(ctx, name)
 		defer func() { op.Done(failure(response, err)) }()
 	}
 	if response, err = t.send(r, name); err != nil || response == nil {

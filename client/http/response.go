@@ -10,15 +10,11 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/client/carry"
-	"github.com/qiao-tx/qiao/client/internal/httpreply"
 )
 
 // receive takes the receipt of a response, and watches its body.
 func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
 	status, failed := response.StatusCode, failure(response, grpcFailure(response.Header))
-	if httpreply.IsSafe(r.Method) {
-		call.MayBeCached(response.Header)
-	}
 	switch {
 	case failed != nil:
 		_ = call.Done(failed, response.Header)

@@ -69,7 +69,9 @@ func Log(ctx context.Context, h ext.Hazard) { logTo(ctx, clientsFor(ctx, h.XID),
 // Clip bounds the texts of h, which may come from a stranger's request.
 func Clip(h ext.Hazard) ext.Hazard {
 	const maxXID, maxCause = 300, 1000
-	return ext.Hazard{Kind: h.Kind, XID: clip.Ellipsis(h.XID, maxXID), Cause: clip.Ellipsis(h.Cause, maxCause)}
+	h.XID = clip.Ellipsis(h.XID, maxXID)
+	h.Cause = clip.Ellipsis(h.Cause, maxCause)
+	return h
 }
 
 // clientsFor returns the client of ctx, or else those with the highest affinity.

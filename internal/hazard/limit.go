@@ -40,6 +40,9 @@ func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Cou
 		case ext.HazardUndecided:
 			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
+		if h.BusinessKey != "" {
+			attrs = append([]any{"business_key", h.BusinessKey}, attrs...)
+		}
 		to.WarnContext(ctx, message,
 			append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
 	}

@@ -15,29 +15,64 @@ type Call struct {
 	// Call is what the request carries.
 	ext.Call
 	scope *Scope
-	// receipt and answered are guarded by scope.mu.
-	receipt  ext.Receipt
-	answered bool
+
+	// The other fields are guarded by scope.mu.
+
+	request request
+	state   callState
+	// receipt is empty unless the call is accepted.
+	receipt ext.Receipt
+	// excused means that a provisional receipt has left the call unverified.
+	excused bool
 }
+
+// callState says what has come of a call.
+type callState uint8
+
+const (
+	unanswered callState = iota
+	// withdrawn: it has failed.
+	withdrawn
+	// verified: it has succeeded with a receipt.
+	verified
+	// unverified: it has succeeded without one.
+	unverified
+	// replayed: it has succeeded with the receipt of another transaction, although it may write.
+	replayed
+)
+
+func (c *Call) succeeded() bool { return c.state != unanswered && c.state != withdrawn }
 
 // NewCall begins a call in the transaction of ctx.
 func NewCall(ctx context.Context) *Call {
 	s := ScopeOf(ctx)
-	c := &Call{Call: ext.Call{XID: xid.FromContext(ctx), Checked: s.Checked()}}
+	c := &Call{Call: ext.Call{XID: xid.FromContext(ctx)}}
 	if t := xid.BranchType(ctx); t != xid.TypeAT {
 		c.BranchType = t
 	}
 	if s == nil {
 		return c
 	}
+	c.Checked = s.call.Checked
+	c.Retry = s.call.Retry
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.calls++
+	s.calls = append(s.calls, c)
 	if s.id != 0 {
 		c.scope = s
-		c.Path = s.callPath(s.calls)
+		c.Path = s.callPath(uint64(len(s.calls)))
+		c.excused = s.reply == begun
 	}
 	return c
+}
+
+// Describe names the called method. idempotencyKey is that of the request, or "".
+func (c *Call) Describe(name, idempotencyKey string) {
+	if s := c.scope; s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		c.request = request{name, idempotencyKey}
+	}
 }
 
 // Header returns the value that the request carries. It differs from the one that the scope has received even if the
@@ -63,25 +98,36 @@ func (s *Scope) callPath(number uint64) string {
 }
 
 // Accept makes r a part of the scope's receipt, in place of what the call had contributed.
-func (c *Call) Accept(r ext.Receipt) {
-	s := c.scope
-	if s == nil {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !c.answered {
-		s.answered = append(s.answered, c)
-	}
-	c.receipt = r
-	c.answered = true
-}
+func (c *Call) Accept(r ext.Receipt) { c.settle(verified, r) }
 
 // Unverified records a success without a receipt.
-func (c *Call) Unverified() { c.Accept(ext.Receipt{Unverified: []string{c.Path}}) }
+func (c *Call) Unverified() { c.settle(unverified, ext.Receipt{Unverified: []string{c.Path}}) }
 
-// Withdraw undoes Accept and Unverified.
-func (c *Call) Withdraw() { c.Accept(ext.Receipt{}) }
+// Replayed is Unverified for a call that may write, and whose reply has the receipt of another transaction.
+func (c *Call) Replayed() { c.settle(replayed, ext.Receipt{Unverified: []string{c.Path}}) }
+
+// Withdraw records a failure, also after a success.
+func (c *Call) Withdraw() { c.settle(withdrawn, ext.Receipt{}) }
+
+func (c *Call) settle(state callState, r ext.Receipt) {
+	if s := c.scope; s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		c.state = state
+		c.receipt = r
+	}
+}
+
+// CallNames returns the names of the scope's calls.
+func (s *Scope) CallNames() ext.CallNames {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	names := make([]string, len(s.calls))
+	for i, c := range s.calls {
+		names[i] = c.request.name
+	}
+	return ext.NameCalls(names)
+}
 
 // Receipt returns the receipt of a scope that goes on. It also covers the branches that the scope itself will register.
 func (s *Scope) Receipt() ext.Receipt {
@@ -90,37 +136,12 @@ func (s *Scope) Receipt() ext.Receipt {
 	return s.receipt(s.id != 0)
 }
 
-// Provisional is Receipt for a reply that begins while its handler runs. The final receipt may never be read, so this
-// one leaves the scope's open and further calls unverified. Another run of the handler gets other paths for the latter.
-func (s *Scope) Provisional() ext.Receipt {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	r := s.receipt(s.id != 0)
-	if s.id == 0 {
-		return r
-	}
-	answered := make(map[string]bool, len(s.answered))
-	for _, c := range s.answered {
-		answered[c.Path] = true
-	}
-	for n := range s.calls {
-		if path := s.callPath(n + 1); !answered[path] {
-			r.Unverified = append(r.Unverified, path)
-		}
-	}
-	if step := "0" + strconv.FormatUint(s.id>>40, 36) + "."; len(s.call.Path+step) <= ext.MaxPath { // no call's number begins with 0
-		s.later = step
-	}
-	r.Unverified = slices.Insert(r.Unverified, 0, s.call.Path+s.later) // first, since a long receipt is cut
-	return r
-}
-
 func (s *Scope) receipt(listed bool) ext.Receipt {
 	r := ext.Receipt{Transaction: xid.ID(s.call.XID)}
 	if listed {
 		r.Scopes = append(r.Scopes, ext.Work{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)})
 	}
-	for _, c := range s.answered {
+	for _, c := range s.calls {
 		r.Scopes = append(r.Scopes, c.receipt.Scopes...)
 		r.Unverified = append(r.Unverified, c.receipt.Unverified...)
 		r.Folded.Count += c.receipt.Folded.Count

@@ -9,6 +9,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 // ErrSealed means that a write came too late. Callers wrap it in rm.ErrNotActive.
@@ -18,25 +19,31 @@ var ErrSealed = errors.New("its commit was already requested; wait for goroutine
 type Op struct {
 	// initiator is the scope whose Seal waits for the operation. It is nil if another process began the transaction.
 	initiator *Scope
-	// owner is the scope whose End sees the operation. It is nil for a call, and for a write that knows only the XID.
+	// owner is the scope whose End sees the operation. It is nil for code that knows only the XID.
 	owner *Scope
 	what  string
-	write bool
+	kind  opKind
 	// ctxErr is the argument of AbortsWith.
 	ctxErr atomic.Pointer[func() error]
 }
 
-// StartCall reports that a unary call to another service begins in transaction xid. It is never refused, since it may
-// only read.
-func StartCall(xid, what string) *Op {
-	initiator := find(xid)
-	if initiator == nil {
+// opKind is what an operation does.
+type opKind uint8
+
+const (
+	write opKind = iota
+	call
+)
+
+// StartCall reports that a unary call to another service begins in the transaction of ctx. It is never refused, since it
+// may only read. It counts as given up once ctx has ended.
+func StartCall(ctx context.Context, what string) *Op {
+	op := &Op{initiator: find(xid.FromContext(ctx)), owner: ScopeOf(ctx), what: what, kind: call}
+	op.AbortsWith(ctx.Err)
+	if op.initiator != nil && !op.initiator.admit(op) {
 		return nil
 	}
-	op := &Op{initiator: initiator, what: what}
-	if !initiator.admit(op) {
-		return nil
-	}
+	op.enterOwner()
 	return op
 }
 
@@ -51,26 +58,32 @@ func (s *Scope) StartWrite(xid, what string) (*Op, error) {
 	if initiator == nil && s == nil {
 		return nil, nil
 	}
-	op := &Op{initiator: initiator, owner: s, what: what, write: true}
+	op := &Op{initiator: initiator, owner: s, what: what, kind: write}
 	if initiator != nil && !initiator.admit(op) {
 		if s != nil && !s.failed() { // a rollback loses nothing
-			hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: what + " was refused, because the commit had been requested"})
+			cause := what + " was refused, because the commit had been requested"
+			hazard.Report(context.Background(), ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: cause, BusinessKey: initiator.businessKey})
 		}
 		return nil, ErrSealed
 	}
-	if s != nil && s != initiator {
+	op.enterOwner()
+	return op, nil
+}
+
+// enterOwner adds op to the scope of its handler, if it has one.
+func (op *Op) enterOwner() {
+	if s := op.owner; s != nil && s != op.initiator {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.add(op)
 	}
-	return op, nil
 }
 
 // admit adds op to the initiator's scope, and reports whether that takes it.
 func (s *Scope) admit(op *Op) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.gate == sealed || s.ignoresCalls && !op.write {
+	if s.gate == sealed || s.ignoresCalls && op.kind == call {
 		return false
 	}
 	s.add(op)
@@ -83,7 +96,7 @@ func (s *Scope) add(op *Op) {
 		s.ops = make(map[*Op]bool)
 	}
 	s.ops[op] = s.gate == draining
-	if op.owner == s {
+	if op.owner == s && op.kind == write {
 		s.writes++
 	}
 }
@@ -126,13 +139,13 @@ func (s *Scope) remove(op *Op, err error) {
 		return
 	}
 	first := &s.failures.Call
-	if op.write {
+	if op.kind == write {
 		first = &s.failures.Write
 	}
 	if err != nil && *first == nil {
 		*first = fmt.Errorf("%s was still running at the commit, and failed: %w", op.what, err)
 	}
-	if err == nil && (op.write || s.quietAt.IsZero()) { // calls may be polls that last as long as the transaction
+	if err == nil && (op.kind == write || s.quietAt.IsZero()) { // calls may be polls that last as long as the transaction
 		s.quietAt = time.Now().Add(QuietPeriod)
 	}
 }

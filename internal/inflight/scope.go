@@ -3,13 +3,11 @@ package inflight
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
 
-	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -22,6 +20,11 @@ type Scope struct {
 	call ext.Call
 	// id is 0 if the initiator takes no receipts.
 	id uint64
+	// safeguards are those of the initiator's client, or those of a handler's process.
+	safeguards preset.Safeguard
+	// businessKey and earlier are known only to the initiator.
+	businessKey string
+	earlier     Attempts
 
 	mu sync.Mutex
 	// changed, if not nil, is closed by wake.
@@ -31,14 +34,14 @@ type Scope struct {
 	// ended is set by End: the function or handler has returned.
 	ended bool
 
-	// The receipt (call.go).
+	// The receipt (call.go, provisional.go).
 
 	// marked: a request key has the scope's mark, so a branch may exist even if none is counted.
 	marked   bool
 	branches uint64
 	unmarked uint64
-	calls    uint64
-	answered []*Call
+	calls    []*Call
+	reply    replyState
 	// later is the step that Provisional adds to the paths of further calls.
 	later string
 
@@ -69,11 +72,24 @@ type Scope struct {
 var initiators sync.Map
 
 // Open returns the initiator's scope of transaction xid, which is found by that XID until Close.
-func Open(xid string) *Scope { return OpenChecked(xid, false) }
+func Open(xid string) *Scope { return OpenWith(xid, Settings{}) }
 
-// OpenChecked is Open for a transaction that may be checked.
-func OpenChecked(xid string, checked bool) *Scope {
-	s := &Scope{call: ext.Call{XID: xid, Checked: checked}, id: newID()}
+// Settings describe a transaction that this process has begun.
+type Settings struct {
+	Checked bool
+	// IgnoreCalls makes End and Seal look only at writes.
+	IgnoreCalls bool
+	Safeguards  preset.Safeguard
+	BusinessKey string
+	Earlier     Attempts
+}
+
+// OpenWith is Open with settings.
+func OpenWith(xid string, with Settings) *Scope {
+	s := &Scope{
+		call: ext.Call{XID: xid, Checked: with.Checked, Retry: with.Earlier.LastXID != ""}, id: newID(),
+		safeguards: with.Safeguards, businessKey: with.BusinessKey, earlier: with.Earlier, ignoresCalls: with.IgnoreCalls,
+	}
 	initiators.Store(xid, s)
 	return s
 }
@@ -94,7 +110,7 @@ func newID() uint64 { return max(rand.Uint64(), 1) }
 
 // Enter returns the context and the scope for a handler of call. The caller must End the scope.
 func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
-	s := &Scope{call: call}
+	s := &Scope{call: call, safeguards: preset.OfProcess()}
 	if call.Path != "" {
 		s.id = newID()
 	}
@@ -120,6 +136,9 @@ func ScopeOf(ctx context.Context) *Scope {
 
 // Checked reports whether the transaction refuses hazards.
 func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
+
+// Has reports whether a safeguard applies to the scope.
+func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }
 
 // OwesReceipt reports whether the scope is a handler's whose branches are orphans unless its reply is accepted.
 func (s *Scope) OwesReceipt() bool { return s != nil && s.call.Path != "" }
@@ -181,37 +200,8 @@ func (s *Scope) failed() bool {
 func (s *Scope) Idle() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.writes == 0 && s.branches == 0 && s.calls == 0 && s.started == nil
+	return s.writes == 0 && s.branches == 0 && s.calls == nil && s.started == nil
 }
-
-// End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
-func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
-	if s == nil {
-		return ext.Receipt{}, nil
-	}
-	s.mu.Lock()
-	err := s.wait(ctx)
-	s.ended = true
-	receipt := s.receipt(s.marked)
-	var running string
-	for op := range s.ops {
-		if op.owner == s && !op.aborted() {
-			running = op.what
-		}
-	}
-	s.mu.Unlock()
-	if err != nil || running == "" {
-		return receipt, err
-	}
-	cause := running + " was still running when the function or handler returned"
-	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: cause})
-	if s.call.Checked {
-		err = fmt.Errorf("%s: %w", cause, errUndeclared)
-	}
-	return receipt, err
-}
-
-var errUndeclared = errors.New("wait for it, or start it with tm.Go")
 
 // awaitChange releases s.mu until wake is called, ctx ends or timeout fires. timeout may be nil.
 func (s *Scope) awaitChange(ctx context.Context, timeout <-chan time.Time) {

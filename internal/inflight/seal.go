@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // QuietPeriod is how long Seal goes on waiting after an awaited operation. Its goroutine probably has more to do, and
@@ -25,13 +27,6 @@ const (
 // Failures has the first error of the awaited writes, and that of the awaited calls.
 type Failures struct{ Write, Call error }
 
-// IgnoreCalls makes Seal wait only for writes.
-func (s *Scope) IgnoreCalls() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.ignoresCalls = true
-}
-
 // Watch makes Seal report the failures of the operations that run now. Earlier failures are not reported: the
 // application could see them before it asked for the commit.
 func (s *Scope) Watch() {
@@ -42,7 +37,8 @@ func (s *Scope) Watch() {
 
 func (s *Scope) watch() {
 	for op := range s.ops {
-		if !op.aborted() {
+		// Without the safeguard, RollbackOnFailedCall also applies to a call that the function has cancelled.
+		if !op.aborted() || op.kind == call && !s.Has(preset.FinishedCalls) {
 			s.ops[op] = true
 		}
 	}

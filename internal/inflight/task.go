@@ -11,6 +11,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/connwait"
 	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -34,11 +35,12 @@ type taskKey struct{ scope *Scope }
 // Go runs fn in a goroutine for which Wait and End wait. An error means that fn does not run.
 func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 	t := &task{detached: ctx.Done() == nil}
-	ctx, t.cancel = context.WithCancel(context.WithValue(ctx, taskKey{s}, t))
+	parent := ctx
+	ctx, t.cancel = s.taskContext(context.WithValue(ctx, taskKey{s}, t))
 	if err := s.addTask(t); err != nil {
 		defer t.cancel()
 		if err == errEnded {
-			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: err.Error()})
+			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: s.call.XID, Cause: err.Error(), BusinessKey: s.businessKey})
 		}
 		return err
 	}
@@ -52,8 +54,25 @@ func (s *Scope) Go(ctx context.Context, fn func(context.Context) error) error {
 			s.endTask(t, err)
 		}()
 		err = fn(connwait.Observe(ctx, s.call.XID)) // again, since WithCancel hides the calls of Done
+		if errors.Is(err, context.Canceled) && parent.Err() != nil && !s.Has(preset.LastingTasks) {
+			err = fmt.Errorf("%w (%s)", err, cancelRemedy)
+		}
 	}()
 	return nil
+}
+
+const cancelRemedy = "if a deferred cancel or a time-out middleware has ended its context, set client.Config.Preset"
+
+// taskContext derives the context of a task. Code that has returned cancels its context as a matter of course, so under
+// LastingTasks only the deadline is inherited.
+func (s *Scope) taskContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	if !s.Has(preset.LastingTasks) || ctx.Err() != nil {
+		return context.WithCancel(ctx)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		return context.WithDeadline(context.WithoutCancel(ctx), deadline)
+	}
+	return context.WithCancel(context.WithoutCancel(ctx))
 }
 
 func (s *Scope) addTask(t *task) error {

@@ -29,10 +29,11 @@ const (
 
 	CanWarn     // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
 	CanWaitLong // The node honours the `qiao-timeout` of a Begin.
+	CanRevoke   // The node honours revocations, and the `qiao-xa-failure` of a Commit.
 )
 
 // capabilityNames has the name of each bit. Extended and Listed have none.
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations"}
 
 // What this release supports.
 const (

@@ -12,6 +12,8 @@ type Hazard struct {
 	XID string
 	// Cause says what was seen.
 	Cause string
+	// BusinessKey is that of the transaction, where it is known.
+	BusinessKey string
 }
 
 // HazardKind is a hazard's name in logs and metrics.
@@ -31,6 +33,8 @@ const (
 	HazardTwoNames       HazardKind = "two-names"
 	HazardFailover       HazardKind = "database-failover"
 	HazardUndecided      HazardKind = "undecided-answer"
+	HazardRunningCall    HazardKind = "running-call"
+	HazardStoredReply    HazardKind = "stored-reply"
 	// HazardOther stands for the kinds of later releases.
 	HazardOther HazardKind = "other"
 )
@@ -48,6 +52,8 @@ var remedies = map[HazardKind]string{
 	HazardTwoNames:       "give all services of the database the same ResourceID",
 	HazardFailover:       "check the transactions that ended shortly before; use synchronous replication",
 	HazardUndecided:      "if the row's holder rolled back, check what the application did with the statement's answer; if this is frequent, shorten the transactions that hold the row",
+	HazardRunningCall:    "if the application had given the call up, its work may have committed beside that of a fallback; wait for calls, cancel them, or start them with tm.Go; client.Config.Preset refuses this",
+	HazardStoredReply:    "if the transaction committed, check that the call's work was done; keep idempotency records in the service's database, so that they roll back too; client.Config.Preset refuses this",
 	HazardOther:          "see the log of the application, whose SDK is newer than this server",
 }
 
@@ -70,7 +76,9 @@ func (k HazardKind) Advisory() bool {
 
 // Warning reports whether hazards of this kind are advisory and fire no alert either. They have a metric of their own,
 // because deployed copies of the alert QiaoHazard fire for every kind that they do not know.
-func (k HazardKind) Warning() bool { return k == HazardUndecided }
+func (k HazardKind) Warning() bool {
+	return k == HazardUndecided || k == HazardRunningCall || k == HazardStoredReply
+}
 
 // Remedy says what to do about hazards of this kind.
 func (k HazardKind) Remedy() string { return remedies[k] }

@@ -16,6 +16,8 @@ type Call struct {
 	Path string
 	// Checked says that the transaction refuses hazards.
 	Checked bool
+	// Retry says that the transaction repeats one that was rolled back.
+	Retry bool
 	// BranchType repeats TX_BRANCH_TYPE, unless that is AT.
 	BranchType string
 }
@@ -28,6 +30,9 @@ func (c Call) String() string {
 	}
 	if c.Checked {
 		text += ";checked=1"
+	}
+	if c.Retry {
+		text += ";retry=1"
 	}
 	if c.BranchType != "" {
 		text += ";type=" + c.BranchType
@@ -44,6 +49,8 @@ func ParseCall(text string) (c Call) {
 			c.Path = value
 		case name == "checked":
 			c.Checked = value == "1"
+		case name == "retry":
+			c.Retry = value == "1"
 		case name == "type":
 			c.BranchType = value
 		}

@@ -29,18 +29,23 @@ type Begin struct {
 	// A time-out that does not fit 32 bits. It counts only if the body has the largest that does, 2147483647. One of more
 	// than 3,653 days counts as that. The answer says whether it applies: see Begun.
 	Timeout Millis `head:"qiao-timeout"`
+	// The XID of the rolled-back transaction that this one repeats, for operators.
+	RetryOf string `head:"qiao-retry-of"`
 }
 
 // Head encodes e.
 func (e Begin) Head() Head {
 	return put(nil, protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadClaim, e.Idempotency, protocol.HeadChecked, flagText(e.Checked),
-		protocol.HeadKeepAlive, flagText(e.KeepAlive), protocol.HeadTimeout, e.Timeout.text())
+		protocol.HeadKeepAlive, flagText(e.KeepAlive), protocol.HeadTimeout, e.Timeout.text(), protocol.HeadRetryOf, e.RetryOf)
 }
 
 // ParseBegin decodes h.
 func ParseBegin(h Head) Begin {
 	timeout, valid := parseNumber(h[protocol.HeadTimeout], 64)
-	return Begin{h[protocol.HeadBusinessKey], h[protocol.HeadClaim], h[protocol.HeadChecked] != "", h[protocol.HeadKeepAlive] != "", Millis{timeout, valid}}
+	return Begin{
+		BusinessKey: h[protocol.HeadBusinessKey], Idempotency: h[protocol.HeadClaim], Checked: h[protocol.HeadChecked] != "",
+		KeepAlive: h[protocol.HeadKeepAlive] != "", Timeout: Millis{timeout, valid}, RetryOf: h[protocol.HeadRetryOf],
+	}
 }
 
 // SplitTimeout returns a time-out as GlobalBegin and Begin carry it. It rounds up, so that the coordinator does not give up
@@ -81,23 +86,31 @@ type Commit struct {
 	Receipt *Receipt `head:"qiao-receipt"`
 	// A mismatch rolls the transaction back. Without the flag it is only reported.
 	Checked bool `head:"qiao-checked"`
+	// The names of the initiator's calls in the order of their numbers, so that a mismatch can name one. Each is
+	// query-escaped, and they are separated by spaces. The last ones may be left out.
+	Calls CallNames `head:"qiao-calls"`
+	// An XA branch that a Seata client has reported as failed rolls the transaction back, as under the setting
+	// `xa-failure-rolls-back`.
+	RollbackOnXAFailure bool `head:"qiao-xa-failure"`
 }
 
 // Head encodes e.
 func (e Commit) Head() Head {
+	h := put(nil, protocol.HeadXAFailure, flagText(e.RollbackOnXAFailure))
 	if e.Receipt == nil {
-		return nil
+		return h
 	}
-	return put(nil, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked))
+	return put(h, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked), protocol.HeadCalls, string(e.Calls))
 }
 
 // ParseCommit decodes h. An invalid receipt becomes one of transaction 0.
 func ParseCommit(h Head) Commit {
+	onXAFailure := h[protocol.HeadXAFailure] != ""
 	if h[protocol.HeadReceipt] == "" {
-		return Commit{}
+		return Commit{RollbackOnXAFailure: onXAFailure}
 	}
 	r, _ := ParseReceipt(h[protocol.HeadReceipt])
-	return Commit{&r, h[protocol.HeadChecked] != ""}
+	return Commit{&r, h[protocol.HeadChecked] != "", CallNames(h[protocol.HeadCalls]), onXAFailure}
 }
 
 // Verdict is on the successful answer to a checked Begin, and beside the Outcome of a Commit.
@@ -108,16 +121,19 @@ type Verdict struct {
 	Mismatch string `head:"qiao-mismatch"`
 	// The kind of that hazard: `orphan-branch` or `lost-branch`.
 	Kind HazardKind `head:"qiao-hazard"`
+	// The name of the initiator's call that has led to the orphan, from `qiao-calls`.
+	Call string `head:"qiao-call"`
 }
 
 // Head encodes e.
 func (e Verdict) Head() Head {
-	return put(nil, protocol.HeadCompared, flagText(e.Compared), protocol.HeadMismatch, e.Mismatch, protocol.HeadHazard, string(e.Kind))
+	return put(nil, protocol.HeadCompared, flagText(e.Compared), protocol.HeadMismatch, e.Mismatch, protocol.HeadHazard, string(e.Kind),
+		protocol.HeadCall, e.Call)
 }
 
 // ParseVerdict decodes h.
 func ParseVerdict(h Head) Verdict {
-	return Verdict{h[protocol.HeadCompared] != "", h[protocol.HeadMismatch], HazardKind(h[protocol.HeadHazard])}
+	return Verdict{h[protocol.HeadCompared] != "", h[protocol.HeadMismatch], HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCall]}
 }
 
 // Rollback is on GlobalRollback, and on the GlobalReport of a saga that has failed.

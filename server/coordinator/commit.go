@@ -18,8 +18,8 @@ type commitRequest struct {
 }
 
 func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, more ext.Commit, reply Replier) {
-	c.enqueue(m.XID, txn.Commit{Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked},
-		&commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), receipt: more.Receipt != nil, reply: reply})
+	e := txn.Commit{Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked, Calls: more.Calls, RollbackOnXAFailure: more.RollbackOnXAFailure}
+	c.enqueue(m.XID, e, &commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), receipt: more.Receipt != nil, reply: reply})
 }
 
 func (q *commitRequest) onReply(r txn.Reply, err error) {
@@ -33,7 +33,7 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 	}
 	head := outcomeHead(q.qiao, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
 	if q.qiao && q.receipt {
-		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind}.Head())
+		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
 	}
 	q.reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)
 }

@@ -180,7 +180,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	}
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
-	head := welcome(r, ext.Node|ext.CanWaitLong|ext.ReserveFirst.If(s.server.sharesStore())|(ext.CanReport|ext.CanWarn).If(s.server.cfg.Hazards != nil), "")
+	head := welcome(r, ext.Node|ext.CanWaitLong|ext.CanRevoke|ext.ReserveFirst.If(s.server.sharesStore())|(ext.CanReport|ext.CanWarn).If(s.server.cfg.Hazards != nil), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
 	if unnamed {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)

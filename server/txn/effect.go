@@ -93,6 +93,8 @@ type Hazard ext.Hazard
 type Mismatch struct {
 	Kind  ext.HazardKind
 	Cause string
+	// Call is the name of the initiator's call that has led to the difference, if that is known.
+	Call string
 }
 
 func (CommittedWithout) effect() {}

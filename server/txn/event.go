@@ -57,6 +57,10 @@ type Commit struct {
 	Receipt *ext.Receipt
 	// Checked: such a difference also decides the rollback.
 	Checked bool
+	// Calls names the caller's calls, for the report of a difference.
+	Calls ext.CallNames
+	// RollbackOnXAFailure is that of Machine, for this commit.
+	RollbackOnXAFailure bool
 }
 
 // Rollback asks for the decision to roll back; Only is as in Commit.

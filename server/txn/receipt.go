@@ -33,7 +33,7 @@ var (
 			if mismatched.holds(st) {
 				kind, outcome = kind.WhenRefused(), "refused to commit, because "
 			}
-			st.emit(Hazard{Kind: kind, XID: st.s.XID, Cause: outcome + h.Cause})
+			st.emit(Hazard{Kind: kind, XID: st.s.XID, Cause: outcome + h.Cause, BusinessKey: st.s.Global.BusinessKey()})
 			st.emit(*h)
 		}
 	}}
@@ -41,12 +41,15 @@ var (
 	recallMismatch = action{effect: true, name: "repeat a stored mismatch", run: func(st *step) {
 		prefix, cause, _ := strings.Cut(st.s.Global.RollbackCause(), ": ")
 		if kind := ext.HazardKind(prefix); kind == ext.HazardOrphan || kind == ext.HazardLostBranch {
-			st.emit(Mismatch{kind, cause})
+			st.emit(Mismatch{Kind: kind, Cause: cause})
 		}
 	}}
 	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
 		e := st.event.(*Register)
 		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
+		if r, ok := revocationOf(e.ResourceID, e.RequestKey); ok && r.Scope != 0 && committed {
+			st.emit(Hazard{Kind: ext.HazardLateWrite, XID: st.s.XID, Cause: "a handler of " + e.ClientID + " has failed after its reply began, and after the transaction had committed"})
+		}
 		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
 			return
 		}
@@ -68,9 +71,12 @@ type tally struct {
 }
 
 // compare returns how the branches of an undecided transaction differ from a receipt, or nil.
-func compare(s *storage.State, r *ext.Receipt) *Mismatch {
+func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	if r.Transaction != s.Global.ID {
 		return mismatchf(ext.HazardOrphan, "the receipt is unreadable or belongs to another transaction, so no branch is accounted for")
+	}
+	if m := findRevoked(s, r, calls); m != nil {
+		return m
 	}
 	scopes := make(map[uint64]tally, len(r.Scopes))
 	for _, w := range r.Scopes {
@@ -132,8 +138,40 @@ func compare(s *storage.State, r *ext.Receipt) *Mismatch {
 	case r.Folded != ext.Digest{}:
 		return mismatchf(ext.HazardOrphan, "the %d calls that the receipt sums up differ from the %d that have work to commit; they are too many to name the branch", r.Folded.Count, working.Count)
 	}
-	return mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s (orphans in all: %d)",
-		orphan.Type, orphan.ID, origin(orphan.ClientID, orphan.ResourceID), orphans)
+	return orphanMismatch(orphan, calls, fmt.Sprintf(" (orphans in all: %d)", orphans))
+}
+
+// orphanMismatch names a branch, its service, its tables and the call that has led to it.
+func orphanMismatch(b *storage.Branch, calls ext.CallNames, suffix string) *Mismatch {
+	mark, _ := ext.ParseMark(b.RequestKey)
+	call := calls.Of(mark.Path)
+	m := mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s%s%s%s",
+		b.Type, b.ID, origin(b.ClientID, b.ResourceID), inTables(b.LockKey), behind(call), suffix)
+	m.Call = call
+	return m
+}
+
+// inTables names the first tables of a lock key.
+func inTables(lockKey string) string {
+	const most = 3
+	var tables []string
+	_ = storage.EachRow(lockKey, func(table, _ string) error { // it was checked at the registration
+		if len(tables) < most && !slices.ContainsFunc(tables, func(other string) bool { return strings.EqualFold(other, table) }) {
+			tables = append(tables, table)
+		}
+		return nil
+	})
+	if len(tables) == 0 {
+		return ""
+	}
+	return ", in table " + strings.Join(tables, " and ")
+}
+
+func behind(call string) string {
+	if call == "" {
+		return ""
+	}
+	return fmt.Sprintf(", behind the call %q", call)
 }
 
 // hasWork reports whether a commit would keep a change that the branch has made.
@@ -181,7 +219,7 @@ func isBelow(path string, set map[string]bool) bool {
 }
 
 func mismatchf(kind ext.HazardKind, format string, args ...any) *Mismatch {
-	return &Mismatch{kind, protocol.Truncate(fmt.Sprintf(format, args...), protocol.MaxCause)}
+	return &Mismatch{Kind: kind, Cause: protocol.Truncate(fmt.Sprintf(format, args...), protocol.MaxCause)}
 }
 
 // origin names the application and the resource of a branch.

@@ -108,7 +108,7 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 		st.digest = digestAnswers(st, answers)
 	}
 	if commit, ok := e.(Commit); ok && commit.Receipt != nil && phaseOf(s) == undecided {
-		st.mismatch = compare(s, commit.Receipt)
+		st.mismatch = compare(s, commit.Receipt, commit.Calls)
 	}
 	if err := st.run(); err != nil {
 		return Transition{}, err

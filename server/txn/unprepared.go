@@ -61,9 +61,11 @@ func (st *step) unprepared() *storage.Branch {
 		}
 		return nil
 	}
+	commit, _ := st.event.(Commit)
+	strict := st.RollbackOnXAFailure || commit.RollbackOnXAFailure
 	for i := range st.s.Branches {
 		// Other programs and older nodes store the status as it is reported.
-		if b := &st.s.Branches[i]; b.Status == protocol.BranchPhaseOnePrepareFailed || st.RollbackOnXAFailure && mayBeUnprepared(b) {
+		if b := &st.s.Branches[i]; b.Status == protocol.BranchPhaseOnePrepareFailed || strict && mayBeUnprepared(b) {
 			return b
 		}
 	}

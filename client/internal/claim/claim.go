@@ -17,6 +17,9 @@ type Request struct{ XID, Service, ID string }
 // Func asks a coordinator whether delivery is the first one of r. Asking again gives the same answer.
 type Func func(ctx context.Context, r Request, delivery string) (first bool, err error)
 
+// ErrDecided means that the transaction takes no more claims.
+var ErrDecided = errors.New("it is too late for a claim")
+
 var clients sync.Map // set of *Func
 
 // Serve offers a client's coordinator to First until ctx ends.
@@ -48,7 +51,7 @@ func First(ctx context.Context, r Request) (bool, error) {
 		}()
 	}
 	if asked == 0 {
-		return false, errors.New("the provider has no connection to the coordinator: call client.Open before it serves")
+		return false, errors.New("the process has no connection to the coordinator: call client.Open before it serves")
 	}
 	var err error
 	for range asked {

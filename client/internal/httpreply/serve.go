@@ -13,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -102,6 +103,14 @@ func (w *writer) adopt(receipts []string) {
 	// Any other receipt is from a cache, and must not make the call unverified.
 	if slices.ContainsFunc(receipts, func(text string) bool { return strings.HasPrefix(text+" ", w.prefix) }) {
 		w.in.Relayed(http.Header{carry.KeyReceipt: receipts})
+	}
+}
+
+// NoteLateStatus handles a status that comes after a successful one, so that the caller does not see it. That is all
+// that Qiao learns of a panic which an inner middleware recovers from.
+func NoteLateStatus(scope *inflight.Scope, status int) {
+	if status >= http.StatusInternalServerError && scope.Has(preset.FinishedCalls) {
+		scope.Fail(fmt.Errorf("the handler has set status %d after its reply had begun", status))
 	}
 }
 

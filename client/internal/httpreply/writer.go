@@ -50,6 +50,9 @@ func (w *writer) Unwrap() http.ResponseWriter { return w.base }
 func (w *writer) WriteHeader(status int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.status != 0 && w.status < http.StatusBadRequest && !w.finished {
+		NoteLateStatus(w.scope, status)
+	}
 	switch {
 	case w.sent || w.finished:
 		w.base.WriteHeader(status)

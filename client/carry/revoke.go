@@ -1,0 +1,41 @@
+package carry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/qiao-tx/qiao/client/internal/claim"
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// revokeWait bounds the requests of revoke, which delay the end of a reply.
+const revokeWait = 5 * time.Second
+
+// revoke tells the coordinator what the handler's provisional receipt no longer stands for. A proxy may drop the final
+// receipt, and turn a broken reply into a complete one. The reply ends only afterwards, so a caller that reads all of it
+// cannot commit first.
+func (in *Incoming) revoke(ctx context.Context, failed bool) {
+	if errors.Is(ctx.Err(), context.Canceled) { // the caller has stopped reading, as it may, and that is what fails a handler
+		return
+	}
+	revocations := in.scope.Revocations(failed)
+	if len(revocations) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
+	defer cancel()
+	for _, r := range revocations {
+		_, err := claim.First(ctx, claim.Request{XID: in.call.XID, Service: ext.RevocationService, ID: r.String()})
+		if errors.Is(err, claim.ErrDecided) || errors.Is(err, errors.ErrUnsupported) {
+			return
+		}
+		if err != nil {
+			cause := fmt.Sprintf("a handler or its call has failed after the reply began, and the coordinator could not be told: %v", err)
+			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardOrphan, XID: in.call.XID, Cause: cause})
+			return
+		}
+	}
+}

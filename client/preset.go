@@ -1,0 +1,76 @@
+package client
+
+import (
+	"errors"
+
+	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// Safeguard is a safe default of a preset, or several of them joined with |. See Config.Preset.
+type Safeguard = preset.Safeguard
+
+// The safeguards of preset 1.
+const (
+	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
+	CheckedCommits = preset.CheckedCommits
+	// FinishedCalls fails a function or handler that returns while a unary call of its own still runs, unless it has
+	// cancelled that call. It also fails a handler that sets a status of 500 or more after its reply has begun, and sets
+	// tm.Config.RollbackOnFailedCall. tm.Config.IgnoreRunningCalls turns it off.
+	FinishedCalls = preset.FinishedCalls
+	// FreshReplies fails a retry of tm.Options.Retries in which a call seems to have got the stored reply of an attempt
+	// that was rolled back.
+	FreshReplies = preset.FreshReplies
+	// LastingTasks lets a function of tm.Go outlast the cancellation of the context that it was started with, as by a
+	// deferred cancel. Its context still ends at that context's deadline, and when the transaction or the handler fails.
+	LastingTasks = preset.LastingTasks
+	// PreparedBranches rolls a transaction back if a Seata client has reported one of its XA branches as failed.
+	PreparedBranches = preset.PreparedBranches
+	// LiveInitiators sets tm.Config.RollbackIfGone.
+	LiveInitiators = preset.LiveInitiators
+	// StrictWrites makes datasource.StrictRefuse the default of data sources.
+	StrictWrites = preset.StrictWrites
+	// LockedReads makes queries under AT lock their rows, as datasource.LockReads does. A query that cannot lock them
+	// runs all the same, with a warning.
+	LockedReads = preset.LockedReads
+	// DecidedAnswers fails an AT statement with tm.ErrLockConflict if it would otherwise answer from a row whose holder
+	// may still roll back.
+	DecidedAnswers = preset.DecidedAnswers
+)
+
+// withPreset resolves Preset and Without, and applies what the transaction manager has settings for.
+func (cfg Config) withPreset() (Config, error) {
+	all, err := preset.Numbered(cfg.Preset)
+	if err != nil {
+		return cfg, err
+	}
+	if all == 0 && cfg.Without != 0 {
+		return cfg, errors.New("Without turns parts of a preset off: set Preset, or leave Without out")
+	}
+	s := all &^ cfg.Without
+	if cfg.TM.IgnoreRunningCalls {
+		s &^= FinishedCalls
+	}
+	cfg.safeguards = s
+	cfg.TM.Checked = cfg.TM.Checked || s.Has(CheckedCommits)
+	cfg.TM.RollbackOnFailedCall = cfg.TM.RollbackOnFailedCall || s.Has(FinishedCalls)
+	cfg.TM.RollbackIfGone = cfg.TM.RollbackIfGone || s.Has(LiveInitiators)
+	return cfg, nil
+}
+
+// Safeguards implements preset.Provider.
+func (t transactions) Safeguards() Safeguard { return t.c.cfg.safeguards }
+
+// Safeguards implements preset.Provider.
+func (b branches) Safeguards() Safeguard { return b.c.cfg.safeguards }
+
+// warnOfOlderNode says once what a node cannot do for the preset.
+func (c *Client) warnOfOlderNode(l *link) {
+	if !c.cfg.safeguards.Has(CheckedCommits|PreparedBranches) || l.can.Has(ext.CanRevoke) {
+		return
+	}
+	c.olderNode.Do(func() {
+		c.log.Warn("the coordinator is Seata's or an older Qiao, so in spite of the preset a transaction can commit "+
+			"although an XA branch of Java has failed, or a handler has failed after its reply began; upgrade it", "address", l.address)
+	})
+}

@@ -1,0 +1,80 @@
+package inflight
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// finding is a reason to doubt that the receipt of an ending scope is what its code has seen.
+type finding struct {
+	kind  ext.HazardKind
+	cause string
+	// remedy is that of the error, and is empty if the finding is only reported.
+	remedy string
+}
+
+// End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
+func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
+	if s == nil {
+		return ext.Receipt{}, nil
+	}
+	s.mu.Lock()
+	err := s.wait(ctx)
+	s.ended = true
+	receipt := s.receipt(s.marked)
+	findings := s.findings()
+	s.mu.Unlock()
+	if err != nil {
+		return receipt, err
+	}
+	for _, f := range findings {
+		hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.call.XID, Cause: f.cause, BusinessKey: s.businessKey})
+		if f.remedy != "" {
+			return receipt, fmt.Errorf("%s: %s", f.cause, f.remedy)
+		}
+	}
+	return receipt, nil
+}
+
+// findings returns at most one of each kind. The caller holds s.mu.
+func (s *Scope) findings() (all []finding) {
+	const stillRunning = " was still running when the function or handler returned"
+	if op := s.running(write); op != nil {
+		f := finding{kind: ext.HazardLateWrite, cause: op.what + stillRunning}
+		if s.call.Checked {
+			f.remedy = "wait for it, or start it with tm.Go"
+		}
+		all = append(all, f)
+	}
+	if op := s.running(call); op != nil {
+		cause := "the call " + op.what + stillRunning
+		if s.safeguards.Has(preset.FinishedCalls) {
+			all = append(all, finding{ext.HazardRefused, cause, "wait for it, cancel its context, or start it with tm.Go"})
+		} else if s.call.Checked {
+			all = append(all, finding{kind: ext.HazardRunningCall, cause: cause})
+		}
+	}
+	if c := s.storedReply(); c != nil {
+		cause := "in a retry, the call " + c.request.name + " has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back"
+		if s.safeguards.Has(preset.FreshReplies) {
+			all = append(all, finding{ext.HazardRefused, cause, "let that service keep its idempotency records in its database, or give each attempt a new key"})
+		} else {
+			all = append(all, finding{kind: ext.HazardStoredReply, cause: cause})
+		}
+	}
+	return all
+}
+
+// running returns an operation of the scope's own that has neither ended nor been given up, or nil. The caller holds s.mu.
+func (s *Scope) running(kind opKind) *Op {
+	for op := range s.ops {
+		if op.owner == s && op.kind == kind && !op.aborted() {
+			return op
+		}
+	}
+	return nil
+}
