@@ -130,9 +130,14 @@ type Config struct {
 	// may be opened in both modes.
 	Mode Mode
 
+	// Without turns safeguards of the client's preset off for this data source: client.StrictWrites, client.LockedReads
+	// and client.DecidedAnswers. Others are ignored. See client.Config.Preset.
+	Without Safeguard
+
 	// Strict logs or refuses writes whose context carries neither a global transaction nor
 	// AllowLocal, in any mode. It finds calls that have lost their context. StrictLog writes
-	// to Log, or without one to slog.Default. Default StrictOff.
+	// to Log, or without one to slog.Default. Default StrictOff, and StrictRefuse under a
+	// preset. StrictOff is the zero value, so it does not override a preset: use Without.
 	Strict Strictness
 
 	// AlsoXA (AT) lets single local transactions be branches under XA: see WithXA. The
@@ -157,6 +162,8 @@ type Config struct {
 	GlobalLocks bool
 	// Isolation set to LockReads makes queries in global transactions lock their rows until those end, so that code which
 	// reads and then writes is right unchanged. Open refuses it with XA and AlsoXA. Default LockWrites.
+	// Under a preset, queries under AT without AlsoXA lock their rows where they can, and otherwise run with a warning.
+	// LockWrites is the zero value, so it does not override a preset: use Without.
 	Isolation Isolation
 	// Counters lists integer or decimal columns, such as "stock.n, account.balance". Under AT, statements like
 	// UPDATE stock SET n = n - ? WHERE id = ? AND n >= ? then do not wait for each other's global transactions, and are
@@ -299,6 +306,7 @@ func Wrap(ctx context.Context, c rm.Coordinator, inner driver.Connector, cfg Con
 		return nil, fmt.Errorf("datasource: Config.Strict is %d: set StrictOff, StrictLog or StrictRefuse", cfg.Strict)
 	}
 	cfg.Dialect, cfg.ResourceID = dialect, id
+	cfg = cfg.withPreset(c)
 	connector, err := cfg.openMode(ctx, c, inner)
 	if err != nil || cfg.Strict == StrictOff {
 		return connector, err
@@ -333,6 +341,7 @@ func (cfg Config) forAT(c rm.Coordinator) at.Config {
 		SeataGo: cfg.SeataGo, GlobalLocks: cfg.GlobalLocks, MaxConns: cfg.MaxConns, Counters: cfg.Counters,
 		UndoCompressor: cfg.UndoCompressor, UndoThreshold: cfg.UndoThreshold, TrustedTriggers: cfg.TrustedTriggers,
 		BareDeadlockErrors: cfg.BareDeadlockErrors, CompareChangedOnly: cfg.CompareChangedOnly, Isolation: cfg.Isolation,
+		Without: cfg.Without,
 	}
 }
 

@@ -25,11 +25,27 @@ import (
 
 const increment = "UPDATE counter SET n = n + 1"
 
-func openCounter(t *testing.T, cfg datasource.Config) (*shop, *client.Client) {
-	prepared(t, cfg.Driver, cfg.DSN)
-	c, err := client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
+func connect(t *testing.T, cfg client.Config) *client.Client {
+	cfg.Addresses = []string{servertest.Start(t)}
+	cfg.ApplicationID = "shop"
+	c, err := client.Open(t.Context(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
+	return c
+}
+
+// openCounter leaves strict mode to the preset, unless cfg sets it.
+func openCounter(t *testing.T, cfg datasource.Config) (*shop, *client.Client) {
+	var settings client.Config
+	if cfg.Strict == datasource.StrictOff {
+		settings.Preset = 1
+	}
+	return openCounterWith(t, settings, cfg)
+}
+
+func openCounterWith(t *testing.T, settings client.Config, cfg datasource.Config) (*shop, *client.Client) {
+	prepared(t, cfg.Driver, cfg.DSN)
+	c := connect(t, settings)
 	db, err := datasource.Open(t.Context(), c.RM(), cfg)
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, db.Close()) })
@@ -42,7 +58,7 @@ func openCounter(t *testing.T, cfg datasource.Config) (*shop, *client.Client) {
 func TestStrictRefuses(t *testing.T) {
 	for name, cfg := range map[string]datasource.Config{"AT": {}, "XA": {Mode: datasource.XA}, "AlsoXA": {AlsoXA: true}} {
 		t.Run(name, func(t *testing.T) {
-			cfg.Driver, cfg.DSN, cfg.Strict = "mysql", testenv.MariaDB(t), datasource.StrictRefuse
+			cfg.Driver, cfg.DSN = "mysql", testenv.MariaDB(t)
 			s, _ := openCounter(t, cfg)
 			refused := func(_ any, err error) {
 				t.Helper()
@@ -111,7 +127,7 @@ func TestStrictLogsEachCallSiteOnce(t *testing.T) {
 }
 
 func openStrict(t *testing.T) (*shop, *client.Client) {
-	return openCounter(t, datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Strict: datasource.StrictRefuse})
+	return openCounter(t, datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t)})
 }
 
 func TestStrictAcceptsTheRelay(t *testing.T) {
@@ -177,7 +193,7 @@ func TestStrictAcceptsSagasAndTheirLog(t *testing.T) {
 }
 
 func TestStrictAcceptsTheInboxButChecksItsWork(t *testing.T) {
-	s, _ := openCounter(t, datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t), Strict: datasource.StrictRefuse})
+	s, _ := openCounter(t, datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)})
 	ctx := t.Context()
 	require.NoError(t, datasource.CreateUndoTable(ctx, s.db, datasource.SQLite))
 	require.NoError(t, outbox.CreateInboxTable(ctx, s.db, "sqlite"))

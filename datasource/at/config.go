@@ -11,6 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/undo"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/compress"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -42,6 +43,9 @@ type Config struct {
 	// database must use the same. Required but on SQLite, where the default is
 	// made of the file's path and the id kept in the file.
 	ResourceID string
+
+	// Without turns safeguards of the client's preset off; see datasource.Config.
+	Without preset.Safeguard
 
 	// GlobalLocks makes work outside of global transactions respect global row locks, as WithGlobalLocks does.
 	GlobalLocks bool

@@ -170,7 +170,7 @@ func Packages() []Package {
 		{"datasource/internal/lru", pure, "a cache by SQL text", nil},
 		{"datasource/internal/pipeline", false, "several statements in one round trip, per driver", []string{"datasource/internal/dialect"}},
 		{"datasource/internal/failover", false, "notices when another server takes over a database", []string{"datasource/schema", "internal/hazard", "internal/sleep"}},
-		{"datasource/internal/capability", pure, "finds the optional methods of an rm.Coordinator, also behind wrappers", []string{"rm"}},
+		{"datasource/internal/capability", false, "finds the optional methods of an rm.Coordinator, also behind wrappers", []string{"rm", "internal/preset"}},
 		{"datasource/internal/exec/config", false, "what all parts of the executor know of their data source",
 			[]string{"datasource/internal/capability", "datasource/internal/poolwatch", "datasource/internal/undolog"}},
 		{"datasource/internal/exec/txstate", pure, "the state of a local transaction",

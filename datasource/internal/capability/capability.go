@@ -4,6 +4,7 @@ package capability
 import (
 	"context"
 
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -58,6 +59,16 @@ func Of(c rm.Coordinator) (s Set) {
 		s.DecisionChecker = lockChecker{c}
 	}
 	return s
+}
+
+// Safeguards returns those of the coordinator's client. A wrapper that hides them must not turn them off, so then those
+// of the process apply.
+func Safeguards(c rm.Coordinator) preset.Safeguard {
+	var p preset.Provider
+	if !find(c, &p) {
+		return preset.OfProcess()
+	}
+	return p.Safeguards()
 }
 
 func find[T any](c rm.Coordinator, target *T) (found bool) {

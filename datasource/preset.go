@@ -1,0 +1,21 @@
+package datasource
+
+import (
+	"github.com/qiao-tx/qiao/datasource/internal/capability"
+	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/rm"
+)
+
+// Safeguard is a safe default of a preset, or several of them joined with |. Package client has the values.
+type Safeguard = preset.Safeguard
+
+// withPreset applies the preset of c's client. Package at applies the safeguards that concern AT alone.
+func (cfg Config) withPreset(c rm.Coordinator) Config {
+	if s := capability.Safeguards(c) &^ cfg.Without; s.Has(preset.StrictWrites) && cfg.Strict == StrictOff {
+		cfg.Strict = StrictRefuse
+	}
+	if cfg.AlsoXA { // its branches under XA could not keep the promise
+		cfg.Without |= preset.LockedReads
+	}
+	return cfg
+}
