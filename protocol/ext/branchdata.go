@@ -1,6 +1,9 @@
 package ext
 
-import "strings"
+import (
+	"encoding/json"
+	"strings"
+)
 
 // Guarded reports whether the application data of an AT branch promises that Java either undoes its record exactly or
 // fails to read it.
@@ -18,6 +21,20 @@ func WithoutOrigin(applicationData string) string {
 		return "{" + string(BranchResolved) + "}"
 	}
 	return ""
+}
+
+// DatabaseOf returns the element of Hello.Databases that the service of an AT branch had when it opened its data source,
+// or "" if the application data has none.
+func DatabaseOf(applicationData string) string {
+	var data struct {
+		Origin struct {
+			Server string `json:"server"`
+		} `json:"qiao-origin"`
+	}
+	if !strings.HasPrefix(applicationData, originPrefix) || json.Unmarshal([]byte(applicationData), &data) != nil {
+		return ""
+	}
+	return data.Origin.Server
 }
 
 const originPrefix = `{"qiao-origin":`

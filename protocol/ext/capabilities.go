@@ -96,7 +96,7 @@ type Hello struct {
 	// The secret of the application, on RegisterTM.
 	Token string `head:"qiao-token"`
 	// On RegisterRM, a text for each resource, in their order and separated by commas. Only resources on the same
-	// database have the same text; it is empty if that is unknown. The node warns of two names for one database.
+	// database have the same text; it is empty if that is unknown. Row locks conflict across the names of one database, and the node warns of them.
 	Databases string `head:"qiao-databases"`
 	// On RegisterRM, a list like that of `server@age@reported`: a text that changes when another server takes over the database,
 	// how many milliseconds ago it was read, and 1 if the client has reported the change itself.

@@ -35,6 +35,7 @@ func ParseLink(h Head) (Link, bool) {
 
 // Channel is on the RegisterRM and UnregisterRM with which a node announces its clients over a link. An UnregisterRM
 // without resources ends the channel. Phase-two requests come back over the link with the number alone.
+// A RegisterRM also has `qiao-databases` and `qiao-servers` of Hello, and is repeated when they change.
 type Channel struct {
 	// The number of the client's connection at its node.
 	Number uint64 `head:"qiao-channel"`

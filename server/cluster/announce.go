@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -23,6 +24,8 @@ const (
 	announceTimeout = 10 * time.Second
 	// announceMax is how many resources one announcement names at most.
 	announceMax = 500
+	// maxLocations caps each list of ext.Hello, so that an announcement's head map fits a frame.
+	maxLocations = 24 << 10
 )
 
 // announcer tells the far end of one link which resource managers are connected here, and takes its phase-two requests
@@ -40,6 +43,7 @@ type announced struct {
 	who       protocol.Identity
 	address   netip.AddrPort
 	resources []string
+	locations map[string]peers.Location
 	unnamed   bool
 }
 
@@ -63,7 +67,7 @@ func (a *announcer) announce(ctx context.Context, conn *rpc.Conn) error {
 				case <-conn.Done():
 					return conn.Err()
 				}
-				conn.Ask(m, headOf(rm), announceTimeout, func(r rpc.Response, err error) {
+				conn.Ask(m, withLocations(headOf(rm), rm, m), announceTimeout, func(r rpc.Response, err error) {
 					<-window
 					a.answered(conn, m, r, err)
 				})
@@ -101,6 +105,27 @@ func headOf(rm peers.LocalRM) map[string]string {
 	}.Head()
 }
 
+// withLocations adds what the client has said of the databases that m registers.
+func withLocations(head map[string]string, rm peers.LocalRM, m protocol.Message) map[string]string {
+	registration, ok := m.(*protocol.RegisterRM)
+	if !ok || len(rm.Locations) == 0 {
+		return head
+	}
+	var databases, servers []string
+	for resource := range strings.SplitSeq(registration.ResourceIDs, ",") {
+		databases = append(databases, rm.Locations[resource].Database)
+		servers = append(servers, rm.Locations[resource].Server.Text(time.Now()))
+	}
+	list := func(texts []string) string {
+		if all := strings.Join(texts, ","); len(all) <= maxLocations {
+			return all
+		}
+		return ""
+	}
+	maps.Copy(head, ext.Hello{Databases: list(databases), Servers: list(servers)}.Head())
+	return head
+}
+
 // diff notes how a resource manager is now and returns what the far end has to be told of it. From then on the far
 // end's phase-two requests are for what was noted.
 func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
@@ -117,12 +142,13 @@ func (a *announcer) diff(rm peers.LocalRM) []protocol.Message {
 	if rm.Gone {
 		return news
 	}
-	var known []string
+	var known, current []string
 	if before != nil {
 		known = before.resources
+		current = slices.DeleteFunc(slices.Clone(known), func(id string) bool { return before.locations[id] != rm.Locations[id] })
 	}
-	a.announced[number] = &announced{rm.Channel, rm.Who, rm.Address, rm.Resources, rm.Unnamed}
-	added, removed := difference(rm.Resources, known), difference(known, rm.Resources)
+	a.announced[number] = &announced{rm.Channel, rm.Who, rm.Address, rm.Resources, rm.Locations, rm.Unnamed}
+	added, removed := difference(rm.Resources, current), difference(known, rm.Resources)
 	for part := range slices.Chunk(removed, announceMax) {
 		news = append(news, &protocol.UnregisterRM{Identity: rm.Who, ResourceIDs: strings.Join(part, ",")})
 	}

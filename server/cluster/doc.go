@@ -9,7 +9,7 @@
 // Whom a message is about, its head map says:
 //
 //	RegisterTM             to the far end   opens the link: HeadNode, HeadMeant, HeadMember
-//	RegisterRM             to the far end   a resource manager, or further resources: HeadChannel, HeadAddress
+//	RegisterRM             to the far end   a resource manager, or news of resources: HeadChannel, HeadAddress, HeadDatabases
 //	UnregisterRM           to the far end   resources go, or without any the resource manager: HeadChannel
 //	BranchCommit, -Rollback  to the near end  a phase-two request: HeadChannel
 //	its answer             to the far end   HeadUndelivered, when it is none

@@ -164,6 +164,8 @@ func (g *Guest) register(r rpc.Request, m *protocol.RegisterRM) {
 	result := protocol.Result{Code: protocol.ResultSuccess}
 	if err != nil {
 		result = protocol.Result{Code: protocol.ResultFailed, Message: err.Error()}
+	} else {
+		c.ObserveRemote(m.ResourceIDs, ext.ParseHello(r.Head))
 	}
 	g.reply(r, &protocol.RegisterRMResult{Result: result, Identified: err == nil, Version: protocol.SeataVersion}, nil)
 	for _, resource := range added {

@@ -56,6 +56,8 @@ type Config struct {
 	Hazards *hazards.Recorder
 	// Aliases, if not nil, returns the other ids of a resource's database. Rows that are locked under them conflict, too.
 	Aliases func(resourceID string) []string
+	// RememberDatabase, if not nil, is told at the start where stored branches hold locks. See ext.DatabaseOf.
+	RememberDatabase func(resourceID, databaseID string)
 	// Address is host:port, the first part of the XIDs begun here.
 	Address string
 	// WorkerID, 0 to 1023, keeps the ids of nodes apart.

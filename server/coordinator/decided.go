@@ -12,9 +12,6 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// maxSingleChecks bounds the requests to a remote store for one decisionQuery.
-const maxSingleChecks = 32
-
 // decisionQuery is an ext.CheckDecided. It stays out of the queue: its caller wants no row, and must keep nobody from one.
 type decisionQuery struct {
 	lockRequest
@@ -23,7 +20,7 @@ type decisionQuery struct {
 
 func (c *Coordinator) checkDecided(from Caller, m *protocol.GlobalLockQuery, head map[string]string, reply Replier) {
 	more := ext.ParseCheckDecided(head)
-	q := &decisionQuery{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey}, cursor: more.Cursor}
+	q := &decisionQuery{lockRequest: c.requestFor(m.ResourceID, m.LockKey, nil), cursor: more.Cursor}
 	q.XID = m.XID
 	q.share(c.sharing(m.LockKey, more.Shared, more.Groups))
 	answerHere := func() { c.query(func(ctx context.Context) { reply(q.answer(ctx)) }) }
@@ -49,9 +46,9 @@ func (q *decisionQuery) waits() bool { return q.cursor != 0 }
 func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head) {
 	c := q.c
 	decided := ext.Decided{Cursor: c.ids.counter.Load()}
-	rows, err := storage.RowKeys(q.resource, q.lockKey)
+	rows, err := q.rowKeys()
 	if err == nil {
-		err = q.checkHolders(ctx, rows)
+		err = q.firstConflict(ctx, rows, q.cameLater)
 	}
 	held := lockHeld(err)
 	if err != nil && held == nil {
@@ -70,33 +67,10 @@ func (q *decisionQuery) answer(ctx context.Context) (protocol.Message, ext.Head)
 	return result, head
 }
 
-// checkHolders returns the first lock that matters to the caller.
-func (q *decisionQuery) checkHolders(ctx context.Context, rows []storage.RowKey) error {
-	if err := q.checkAliases(ctx); err != nil {
-		return err
-	}
-	err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows)
-	if held := lockHeld(err); held == nil || !q.ignores(held) {
-		return err
-	}
-	if len(rows) > maxSingleChecks && !q.c.near { // the caller waits without need
-		return err
-	}
-	for i := range rows {
-		err := q.c.cfg.Store.CheckLocks(ctx, q.XID, rows[i:i+1])
-		if held := lockHeld(err); err != nil && (held == nil || !q.ignores(held)) {
-			return err
-		}
-	}
-	return nil
-}
-
-// ignores reports whether the caller's statement cannot depend on the holders of a row. Without the cursor, it would
+// cameLater reports whether the caller's statement cannot depend on the holders of a row. Without the cursor, it would
 // wait for ever at a row that writers hand to each other. Of several sharers, the store names the earliest.
-func (q *decisionQuery) ignores(held *storage.LockHeld) bool {
-	shares := held.Holder.Shared && q.Shared[held.Key] && held.Holder.Group == q.Groups[held.Key]
-	later := q.waits() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
-	return shares || later
+func (q *decisionQuery) cameLater(held *storage.LockHeld) bool {
+	return q.waits() && !q.c.sharesStore() && xid.ID(held.Holder.XID)&sequenceMask > q.cursor
 }
 
 // reasonToYield records the caller's wait, and returns a text if another transaction could fail because of it.

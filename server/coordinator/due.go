@@ -104,6 +104,7 @@ func (c *Coordinator) Resume(ctx context.Context) error {
 		if c.parked.found(&s) {
 			found++
 		}
+		c.rememberDatabases(&s)
 		if txn.InPhaseTwo(s.Global.Status) && (c.cfg.Sole || c.cfg.Leads || strings.HasPrefix(s.XID, c.cfg.Address+":")) {
 			d.mu.Lock()
 			d.forced = append(d.forced, s.XID)

@@ -254,7 +254,7 @@ func (c *Coordinator) register(from Caller, m *protocol.BranchRegister, more ext
 }
 
 func (r *registration) try() {
-	if r.m.Type != protocol.TypeAT || len(r.c.aliases(r.resource)) == 0 {
+	if r.m.Type != protocol.TypeAT || len(r.Aliases) == 0 {
 		r.submit()
 		return
 	}
@@ -369,9 +369,9 @@ func (c *Coordinator) lockQuery(from Caller, m *protocol.GlobalLockQuery, more e
 }
 
 func (q *lockQuestion) try() {
-	rows, err := storage.RowKeys(q.resource, q.lockKey)
+	rows, err := q.rowKeys()
 	if err == nil {
-		err = q.checkLocks(rows) // whoever releases a lock may ask again
+		err = q.firstConflict(context.Background(), rows, nil) // whoever releases a lock may ask again
 	}
 	if held := lockHeld(err); held != nil {
 		q.onConflict(held)

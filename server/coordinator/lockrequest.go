@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"context"
 	"slices"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -35,9 +36,13 @@ func requestOf(w *lockqueue.Waiter) *lockRequest { return w.Request.(*lockReques
 // sharesStore reports whether other nodes take and release locks, too.
 func (c *Coordinator) sharesStore() bool { return !c.cfg.Sole && !c.cfg.Leads }
 
+func (c *Coordinator) requestFor(resource, lockKey string, reply Replier) lockRequest {
+	return lockRequest{Waiter: lockqueue.Waiter{Aliases: c.aliases(resource)}, c: c, resource: resource, lockKey: lockKey, reply: reply}
+}
+
 // lockRequest prepares a registration or a lock query. On a shared store neither waits here: the caller asks again.
 func (c *Coordinator) lockRequest(from Caller, x, resource, lockKey, applicationData string, wait ext.Millis, reply Replier) lockRequest {
-	r := lockRequest{c: c, resource: resource, lockKey: lockKey, reply: reply}
+	r := c.requestFor(resource, lockKey, reply)
 	r.XID = x
 	keepsRows := ext.HoldsLocks(applicationData)
 	if keepsRows {
@@ -75,7 +80,7 @@ func (r *lockRequest) start(always bool) {
 		return
 	}
 	var err error
-	r.Rows, err = storage.RowKeys(r.resource, r.lockKey)
+	r.Rows, err = r.rowKeys()
 	if err != nil {
 		r.asker.try() // the store says what is wrong
 		return
@@ -88,6 +93,30 @@ func (r *lockRequest) start(always bool) {
 	l.mu.Lock()
 	l.promoteOwners(r.Rows, 0)
 	l.stepAndUnlock(arrive)
+}
+
+// maxSingleChecks bounds the requests to a remote store for one call of firstConflict.
+const maxSingleChecks = 32
+
+// firstConflict returns the first lock that keeps the request from one of the rows. ignores, if not nil, exempts further locks.
+func (r *lockRequest) firstConflict(ctx context.Context, rows []storage.RowKey, ignores func(*storage.LockHeld) bool) error {
+	exempt := func(err error) bool {
+		held := lockHeld(err)
+		return held != nil && (r.sharesWith(held) || ignores != nil && ignores(held) || r.ownsBeside(ctx, held))
+	}
+	err := r.c.cfg.Store.CheckLocks(ctx, r.XID, rows)
+	if !exempt(err) {
+		return err
+	}
+	if len(rows) > maxSingleChecks && !r.c.near { // the caller waits without need
+		return err
+	}
+	for i := range rows {
+		if err := r.c.cfg.Store.CheckLocks(ctx, r.XID, rows[i:i+1]); err != nil && !exempt(err) {
+			return err
+		}
+	}
+	return nil
 }
 
 // onConflict ends a try that met a lock.

@@ -73,8 +73,7 @@ func (l *lockWaits) makeWay(w *lockqueue.Waiter) {
 	if w.Kind == lockqueue.Placeholder {
 		l.reservedAt.Store(w.Since) // or registrations that do not wait would not look at the queue
 	} else if w.Rows == nil { // it went straight to the store, which has accepted its key
-		r := requestOf(w)
-		w.Rows, _ = storage.RowKeys(r.resource, r.lockKey)
+		w.Rows, _ = requestOf(w).rowKeys()
 	}
 	l.promoteOwners(w.Rows, 1)
 }

@@ -60,7 +60,7 @@ func (c *Coordinator) reserveAtArbiter(from Caller, m *protocol.GlobalLockQuery,
 }
 
 func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more ext.Reserve, reply Replier) {
-	r := &reservation{lockRequest: lockRequest{c: c, resource: m.ResourceID, lockKey: m.LockKey, reply: reply}, m: m}
+	r := &reservation{lockRequest: c.requestFor(m.ResourceID, m.LockKey, reply), m: m}
 	r.Kind = lockqueue.Reservation
 	r.Holder = more.Holder
 	r.Client = from.ClientID
@@ -97,6 +97,11 @@ func (r *reservation) check(ctx context.Context) {
 	default:
 		r.grant()
 	}
+}
+
+// checkLocks returns the conflict that a registration of the same rows would meet, once the commits under way are written.
+func (r *reservation) checkLocks(ctx context.Context) error {
+	return r.firstConflict(ctx, r.Rows, r.c.locks.releasing)
 }
 
 func (r *reservation) refuse(held *storage.LockHeld, deadlock string) {

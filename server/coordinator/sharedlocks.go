@@ -1,8 +1,6 @@
 package coordinator
 
 import (
-	"context"
-
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
@@ -50,52 +48,26 @@ func (r *lockRequest) share(prefix int, groups protocol.LockGroups) {
 	r.Shared = make(map[storage.RowKey]bool)
 	r.Groups = make(map[storage.RowKey]string)
 	_ = storage.EachRowAt(r.lockKey, func(table, pk string, offset int) error { // the store reports a bad key
-		row := storage.NewRowKey(r.resource, table, pk)
 		group, shared := b.SharedAt(offset)
-		if earlier, named := r.Shared[row]; named {
-			shared = shared && earlier && group == r.Groups[row]
-		}
-		r.Shared[row] = shared
-		if group != "" {
-			r.Groups[row] = group
+		r.markRow(storage.NewRowKey(r.resource, table, pk), group, shared)
+		for _, alias := range r.Aliases {
+			r.markRow(storage.NewRowKey(alias, table, pk), group, shared)
 		}
 		return nil
 	})
 }
 
-// checkLocks returns the conflict that a registration of the same rows would meet in the store.
-func (r *reservation) checkLocks(ctx context.Context) error {
-	if err := r.checkAliases(ctx); err != nil {
-		return err
+func (r *lockRequest) markRow(row storage.RowKey, group string, shared bool) {
+	if earlier, named := r.Shared[row]; named {
+		shared = shared && earlier && group == r.Groups[row]
 	}
-	if r.Shared == nil && r.c.queue == nil {
-		return r.c.cfg.Store.CheckLocks(ctx, r.m.XID, r.Rows)
+	r.Shared[row] = shared
+	if group != "" {
+		r.Groups[row] = group
 	}
-	for i, row := range r.Rows { // a store that shares locks, or writes in order, is in memory
-		err := r.c.cfg.Store.CheckLocks(ctx, r.m.XID, r.Rows[i:i+1])
-		if held := lockHeld(err); held != nil && (held.Holder.Shared && r.Shared[row] && held.Holder.Group == r.Groups[row] || r.c.locks.releasing(held)) {
-			continue
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
-// checkLocks differs from a reservation's in that it never anticipates a commit.
-func (q *lockQuestion) checkLocks(rows []storage.RowKey) error {
-	if err := q.checkAliases(context.Background()); err != nil {
-		return err
-	}
-	if q.Shared == nil {
-		return q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows)
-	}
-	for i, row := range rows {
-		err := q.c.cfg.Store.CheckLocks(context.Background(), q.XID, rows[i:i+1])
-		if held := lockHeld(err); err != nil && (held == nil || !q.Shared[row] || !held.Holder.Shared || held.Holder.Group != "") {
-			return err
-		}
-	}
-	return nil
+// sharesWith reports whether the request may have a row together with its holder.
+func (r *lockRequest) sharesWith(held *storage.LockHeld) bool {
+	return held.Holder.Shared && r.Shared[held.Key] && held.Holder.Group == r.Groups[held.Key]
 }

@@ -98,12 +98,14 @@ const maxDoubles = 10
 // aliasWarning warns of a database that services name differently.
 func aliasWarning(d peers.Double) operator.Warning {
 	verb := "look like"
+	risk := "under AT these services may not see each other's row locks, and may overwrite each other's changes"
 	if d.Sure {
 		verb = "are"
+		risk = "their row locks conflict only once the coordinator has seen both, and neither service can roll back for the other"
 	}
 	return operator.Warning{
-		Found: fmt.Sprintf("%s (%s) and %s (%s) %s one database under two names: under AT these services may not see each other's row locks, and may overwrite each other's changes",
-			protocol.HideCredentials(d.Names[0]), d.Applications[0], protocol.HideCredentials(d.Names[1]), d.Applications[1], verb),
+		Found: fmt.Sprintf("%s (%s) and %s (%s) %s one database under two names: %s",
+			protocol.HideCredentials(d.Names[0]), d.Applications[0], protocol.HideCredentials(d.Names[1]), d.Applications[1], verb, risk),
 		Remedy: "have all services name it alike: by the same address, or in Go by datasource.Config.ResourceID. Let the open transactions of a service end before you change its name",
 	}
 }

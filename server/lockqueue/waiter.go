@@ -1,6 +1,7 @@
 package lockqueue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/server/txn"
@@ -84,6 +85,8 @@ const (
 type Waiter struct {
 	XID  string
 	Rows []storage.RowKey
+	// Aliases are the other resource ids under which Rows names each row, too.
+	Aliases []string
 	// Shared is true for the Rows on which it needs only a shared lock.
 	Shared map[storage.RowKey]bool
 	// Groups has the lock groups of those rows. A row is shared only within one group.
@@ -120,9 +123,16 @@ type Waiter struct {
 	polls *pollRecord
 }
 
-// Obstructs reports whether the holder of a lock rolls back, and may need what the caller has locked.
+// Obstructs reports whether the holder of a lock rolls back, and may need what the caller has locked. Under an alias that
+// may be the row of a clone, so the caller waits until the rollback proves slow.
 func (w *Waiter) Obstructs(held *storage.LockHeld) bool {
-	return w.LocalLocks == TheseRows && txn.RollingBack(held.Holder.Status)
+	return w.LocalLocks == TheseRows && txn.RollingBack(held.Holder.Status) && !w.UnderAlias(held.Key)
+}
+
+// UnderAlias reports whether a row is named by one of the Aliases.
+func (w *Waiter) UnderAlias(row storage.RowKey) bool {
+	resource, _, _ := row.Split()
+	return slices.Contains(w.Aliases, resource)
 }
 
 // MayAwaitHandoff reports whether Conflict.Handoff matters to w.

@@ -126,7 +126,7 @@ func (q *Queue) yieldToRollbacks(now int64) {
 		slow := since <= now-RollbackGrace.Milliseconds()
 		waiters := q.waitingFor(xid)
 		for _, w := range waiters {
-			if w.LocalLocks == OtherRows && (slow || q.hasSharedGrant(w)) {
+			if w.LocalLocks != NoRows && slow || w.LocalLocks == OtherRows && q.hasSharedGrant(w) {
 				w.stopWaiting()
 			}
 		}

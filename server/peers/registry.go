@@ -109,7 +109,7 @@ func New(logger *slog.Logger) *Registry {
 		clients:   make(map[string][]*Channel),
 		resources: make(map[string]map[hostKey]*host),
 		databases: make(map[string]string),
-		aliases:   aliases{spellings: make(map[database][]string)},
+		aliases:   aliases{spellings: make(map[database][]string), names: make(map[string][]string)},
 		sightings: make(map[sightingKey]ext.Sighting),
 		unnamed:   make(map[string]map[*Channel]struct{}),
 		watches:   make(map[*Watch]struct{}),
@@ -142,6 +142,8 @@ type Channel struct {
 	host      *host // nil while no resource manager
 	hostKey   hostKey
 	resources map[string]struct{}
+	// locations has what the client has said of some of the resources.
+	locations map[string]Location
 	// unnamed: it may serve others of its application, too; withdraws: its client has
 	// withdrawn some.
 	unnamed, withdraws bool
@@ -278,6 +280,7 @@ func (c *Channel) Unregister(resourceIDs string) {
 			continue
 		}
 		delete(c.resources, resource)
+		delete(c.locations, resource)
 		c.changed()
 		if !c.host.registered(resource) {
 			delete(c.host.resources, resource)

@@ -13,6 +13,7 @@ import (
 const maxSightings = 4 * MaxResources
 
 // sightingKey has the application, because a resource id such as db:5432/app may mean a database in each namespace.
+// It has the node, so that each reports the fail-overs of its own clients.
 type sightingKey struct {
 	hostKey
 	resource string
@@ -20,19 +21,53 @@ type sightingKey struct {
 
 func keyOfSighting(host hostKey, resource string) sightingKey {
 	if !isLocal(resource) {
-		host = hostKey{application: host.application}
+		host = hostKey{application: host.application, node: host.node}
 	}
 	return sightingKey{host, resource}
+}
+
+// Location is what a client has said of the database behind a resource: the elements of ext.Hello's lists.
+type Location struct {
+	Database string
+	Server   ext.Sighting
+}
+
+// noteLocations keeps a registration's news for the other nodes.
+func (c *Channel) noteLocations(resourceIDs string, hello ext.Hello) {
+	c.registry.mu.Lock()
+	defer c.registry.mu.Unlock()
+	databases, servers := strings.Split(hello.Databases, ","), strings.Split(hello.Servers, ",")
+	for i, resource := range splitResources(resourceIDs) {
+		if i >= len(databases) || databases[i] == "" || !c.serves(resource) {
+			continue
+		}
+		l := Location{Database: databases[i]}
+		if i < len(servers) {
+			l.Server = ext.ParseSighting(servers[i], time.Now())
+		}
+		if c.locations == nil {
+			c.locations = make(map[string]Location)
+		}
+		c.locations[resource] = l
+		c.changed()
+	}
+}
+
+// ObserveRemote is Observe for a client of another node, which reports the hazards and asks for fresh identities.
+func (c *Channel) ObserveRemote(resourceIDs string, hello ext.Hello) {
+	c.sight(resourceIDs, hello.Servers)
+	c.locate(resourceIDs, hello.Databases)
 }
 
 // Observe records what a registration says of the databases behind its resources (comma-separated), and returns the
 // hazards that this reveals.
 func (c *Channel) Observe(resourceIDs string, hello ext.Hello) []ext.Hazard {
+	c.noteLocations(resourceIDs, hello)
 	hazards := c.sight(resourceIDs, hello.Servers)
 	changed, doubles := c.locate(resourceIDs, hello.Databases)
 	for _, names := range doubles {
 		hazards = append(hazards, ext.Hazard{Kind: ext.HazardTwoNames, Cause: fmt.Sprintf(
-			"%s and %s are one database, and their branches do not see each other's row locks",
+			"%s and %s are one database, and their row locks conflict only from now on",
 			protocol.HideCredentials(names[0]), protocol.HideCredentials(names[1]))})
 	}
 	for resource := range c.maybeOutdated(changed) {

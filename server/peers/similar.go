@@ -21,7 +21,11 @@ func (c *Channel) locate(resourceIDs, databases string) (changed []string, doubl
 	defer r.mu.Unlock()
 	all := strings.Split(databases, ",")
 	for i, resource := range splitResources(resourceIDs) {
-		if i >= len(all) || all[i] == "" || len(r.resources[resource]) == 0 || r.databases[resource] == all[i] {
+		if i >= len(all) || all[i] == "" || len(r.resources[resource]) == 0 {
+			continue
+		}
+		r.aliases.locate(resource, all[i])
+		if r.databases[resource] == all[i] {
 			continue
 		}
 		r.databases[resource] = all[i]
@@ -32,7 +36,7 @@ func (c *Channel) locate(resourceIDs, databases string) (changed []string, doubl
 			}
 			doubles = append(doubles, [2]string{other, resource})
 			if !spelledAlike(other, resource) { // of those warnOfSimilar has spoken
-				r.warnOf(resource, other, "two resource ids are one database", c.hostKey.application)
+				r.warnOf(resource, other, "two resource ids are one database; their row locks conflict only from now on", c.hostKey.application)
 			}
 		}
 	}
@@ -49,13 +53,13 @@ func (r *Registry) warnOfSimilar(resource, application string) {
 	}
 	for other := range r.resources {
 		if d, ok := databaseOf(other); ok && d == database {
-			r.warnOf(resource, other, "two resource ids look like one database", application)
+			r.warnOf(resource, other, "two resource ids look like one database; their branches may not see each other's row locks", application)
 		}
 	}
 }
 
 func (r *Registry) warnOf(resource, other, problem, application string) {
-	r.logger.Warn(problem+"; their branches may not see each other's row locks: let all services write the id alike, or set it explicitly",
+	r.logger.Warn(problem+": let all services write the id alike, or set it explicitly",
 		"resource", protocol.HideCredentials(resource), "application", application, "other", protocol.HideCredentials(other))
 }
 
@@ -66,7 +70,7 @@ func spelledAlike(a, b string) bool {
 	return ok1 && ok2 && one == two
 }
 
-// Double is a database that is served under two resource ids, so that its branches do not see each other's row locks.
+// Double is a database that is served under two resource ids. Its branches see each other's row locks only if these are aliases.
 type Double struct {
 	Names, Applications [2]string
 	// Sure: the services themselves say so, not only the names.

@@ -50,6 +50,8 @@ type LocalRM struct {
 	Address netip.AddrPort
 	// Resources are those it serves, in order.
 	Resources []string
+	// Locations has what it has said of some of them.
+	Locations map[string]Location
 	// Unnamed: it may serve others, too; see Channel.RegisterUnnamed.
 	Unnamed bool
 }
@@ -75,7 +77,7 @@ func (c *Channel) local() LocalRM {
 	}
 	id := c.identity.Load()
 	return LocalRM{
-		Channel: c, Address: c.remote, Resources: slices.Sorted(maps.Keys(c.resources)), Unnamed: c.unnamed,
+		Channel: c, Address: c.remote, Resources: slices.Sorted(maps.Keys(c.resources)), Locations: maps.Clone(c.locations), Unnamed: c.unnamed,
 		Who: protocol.Identity{Version: id.Version.String(), ApplicationID: id.ApplicationID, Group: id.Group},
 	}
 }

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"database/sql"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// prepareStock returns a plain pool of a database with one row, and two data sources that name it differently.
+func prepareStock(t *testing.T, driver, dsn string) (plain *sql.DB, direct, proxied datasource.Config) {
+	prepareSales(t, driver, dsn)
+	plain = administer(t, driver, dsn, "CREATE TABLE stock (id INT PRIMARY KEY, n INT NOT NULL)", "INSERT INTO stock VALUES (1, 10)")
+	direct = datasource.Config{Driver: driver, DSN: dsn, LockWait: 100 * time.Millisecond}
+	proxied = direct
+	proxied.DSN, _ = floatingAddress(t, dsn)
+	return plain, direct, proxied
+}
+
+// take changes the row in a transaction of another client, which stays undecided.
+func (s *seller) take(p *serverProcess) (x string, err error) {
+	x = p.client("").begin(time.Hour)
+	_, err = s.db.ExecContext(xid.NewContext(s.t.Context(), x), "UPDATE stock SET n = n - 1 WHERE id = 1")
+	return x, err
+}
+
+func TestTwoNamesShareRowLocks(t *testing.T) {
+	t.Parallel()
+	for driver, dsn := range map[string]func(testing.TB) string{"pgx": testenv.PostgreSQL, "mysql": testenv.MariaDB} {
+		t.Run(driver, func(t *testing.T) {
+			plain, direct, proxied := prepareStock(t, driver, dsn(t))
+			p := startServerProcess(t, t.TempDir())
+			one, two := startSeller(t, p, direct), startSeller(t, p, proxied)
+			first, err := one.c.TM().Begin(t.Context(), tm.Options{Name: "first"})
+			require.NoError(t, err)
+			_, err = one.db.ExecContext(xid.NewContext(t.Context(), first.XID()), "UPDATE stock SET n = n - 3 WHERE id = 1")
+			require.NoError(t, err)
+			_, err = two.take(p)
+			assert.ErrorIs(t, err, tm.ErrLockConflict)
+			require.NoError(t, first.Rollback(t.Context()))
+			_, err = two.take(p)
+			require.NoError(t, err)
+			var n int
+			require.NoError(t, plain.QueryRow("SELECT n FROM stock").Scan(&n))
+			require.Equal(t, 9, n)
+		})
+	}
+}
+
+func TestTheLocksOfAnAbsentServiceCountUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	_, direct, proxied := prepareStock(t, "pgx", testenv.PostgreSQL(t))
+	data := t.TempDir()
+	p := startServerProcess(t, data)
+	absent := startSeller(t, p, direct)
+	holder, err := absent.take(p)
+	require.NoError(t, err)
+	absent.stop()
+	for _, restart := range []bool{false, true} {
+		if restart {
+			p.kill()
+			p = startServerProcess(t, data, "--listen", p.address)
+		}
+		later := startSeller(t, p, proxied)
+		_, err = later.take(p)
+		require.ErrorContains(t, err, holder, "restart: %v", restart)
+		later.stop()
+	}
+}
+
+func TestTwoNamesShareRowLocksAcrossNodes(t *testing.T) {
+	t.Parallel()
+	_, direct, proxied := prepareStock(t, "pgx", testenv.PostgreSQL(t))
+	c := startCluster(t)
+	leads, others := c.leader()
+	one, two := startSeller(t, c.all[others[0]], direct), startSeller(t, c.all[others[1]], proxied)
+	require.Eventually(t, func() bool {
+		return strings.Contains(c.all[leads].stderr.String(), "two resource ids are one database")
+	}, serverPatience, 10*time.Millisecond)
+	holder, err := one.take(c.all[leads])
+	require.NoError(t, err)
+	one.stop()
+	_, err = two.take(c.all[leads])
+	require.ErrorContains(t, err, holder)
+}
+
+func TestSchemasOfOneDatabaseShareNoRowLocks(t *testing.T) {
+	t.Parallel()
+	dsn := testenv.PostgreSQL(t)
+	administer(t, "pgx", dsn, "CREATE SCHEMA tenant")
+	p := startServerProcess(t, t.TempDir())
+	for _, dsn := range []string{dsn, dsn + "&search_path=tenant"} {
+		_, direct, _ := prepareStock(t, "pgx", dsn)
+		_, err := startSeller(t, p, direct).take(p)
+		require.NoError(t, err)
+	}
+}

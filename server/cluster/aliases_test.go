@@ -1,0 +1,35 @@
+package cluster_test
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// A restart changes what PostgreSQL says of itself, and an idle service does not notice.
+func TestAnIdleServiceAtAnotherNodeIsAskedForItsDatabase(t *testing.T) {
+	w := newWorld(t)
+	a, b := w.start(), w.start()
+	linked(a, b)
+	locate := func(c *client, application, resource, database string) {
+		hello := ext.Hello{Capabilities: ext.Client | ext.Listed, Databases: database, Servers: "server@0"}
+		who := protocol.Identity{Version: "2.5.0", ApplicationID: application, Group: "g"}
+		_, err := c.conn.Call(t.Context(), &protocol.RegisterRM{Identity: who, ResourceIDs: resource}, hello.Head())
+		require.NoError(t, err)
+	}
+	idle, fresh := a.client("idle", ""), b.client("fresh", "")
+	locate(idle, "idle", "db", "before")
+	b.peers.RememberDatabase("witness", "before")
+	eventually(t, func() bool { return b.peers.Aliases("witness") != nil })
+
+	locate(fresh, "fresh", "proxy", "after")
+	eventually(t, func() bool { return len(idle.orders) > 0 }, "it gets no inquiry")
+	locate(idle, "idle", "db", "after")
+	for _, n := range []*node{a, b} {
+		eventually(t, func() bool { return n.peers.Aliases("proxy") != nil })
+		require.Equal(t, []string{"db"}, n.peers.Aliases("proxy"))
+	}
+}
