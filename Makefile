@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -22,6 +22,7 @@ FAULTS ?=
 HISTORY ?=
 SCHEMAS ?= 200
 SCHEDULES ?=
+TREES ?= 10000
 CASES ?= 100000
 SEED ?= $(shell date +%s)
 FAILOVER ?=
@@ -120,6 +121,9 @@ concurrent: ## concurrent transactions as plain SQL and under AT, at both isolat
 
 schedules: ## AT against plain transactions, for each pair of statements in every order (up to 50 minutes); SCHEDULES='-sample 100 -seed 42' runs a part
 	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
+
+calltrees: ## generated trees of calls through real frameworks and nginx, with and without faults; TREES=500 SEED=42 shortens and repeats
+	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED)
 
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)

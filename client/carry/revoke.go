@@ -28,14 +28,11 @@ func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
 	defer cancel()
 	for _, r := range revocations {
-		_, err := claim.First(ctx, claim.Request{XID: in.call.XID, Service: ext.RevocationService, ID: r.String()})
-		if errors.Is(err, claim.ErrDecided) || errors.Is(err, errors.ErrUnsupported) {
-			return
-		}
-		if err != nil {
-			cause := fmt.Sprintf("a handler or its call has failed after the reply began, and the coordinator could not be told: %v", err)
+		c := r.Claim()
+		_, err := claim.FirstAs(ctx, claim.Request{XID: in.call.XID, Service: ext.RevocationService, ID: c.RequestKey}, c.Delivery)
+		if failed && err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported) {
+			cause := fmt.Sprintf("a handler has failed after its reply began, and the coordinator could not be told: %v", err)
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardOrphan, XID: in.call.XID, Cause: cause})
-			return
 		}
 	}
 }

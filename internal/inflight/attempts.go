@@ -28,8 +28,8 @@ func (s *Scope) Attempts(orphaned string) Attempts {
 	worked := map[request]bool{}
 	maps.Copy(worked, s.earlier.worked)
 	for _, c := range s.calls {
-		lostReply := c.request.idempotencyKey != "" && !c.succeeded()
-		if c.hasWork() || lostReply || orphaned != "" && ext.ShortCallName(c.request.name) == orphaned {
+		// With a key, the work may have been done by a copy of the request whose reply was lost.
+		if c.hasWork() || c.request.idempotencyKey != "" || orphaned != "" && ext.ShortCallName(c.request.name) == orphaned {
 			worked[c.request] = true
 		}
 	}

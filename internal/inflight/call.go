@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -22,8 +23,6 @@ type Call struct {
 	state   callState
 	// receipt is empty unless the call is accepted.
 	receipt ext.Receipt
-	// excused means that a provisional receipt has left the call unverified.
-	excused bool
 }
 
 // callState says what has come of a call.
@@ -40,8 +39,6 @@ const (
 	// replayed: it has succeeded with the receipt of another transaction, although it may write.
 	replayed
 )
-
-func (c *Call) succeeded() bool { return c.state != unanswered && c.state != withdrawn }
 
 // NewCall begins a call in the transaction of ctx.
 func NewCall(ctx context.Context) *Call {
@@ -61,7 +58,6 @@ func NewCall(ctx context.Context) *Call {
 	if s.id != 0 {
 		c.scope = s
 		c.Path = s.callPath(uint64(len(s.calls)))
-		c.excused = s.reply == begun
 	}
 	return c
 }
@@ -110,12 +106,17 @@ func (c *Call) Replayed() { c.settle(replayed, ext.Receipt{Unverified: []string{
 func (c *Call) Withdraw() { c.settle(withdrawn, ext.Receipt{}) }
 
 func (c *Call) settle(state callState, r ext.Receipt) {
-	if s := c.scope; s != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		c.state = state
-		c.receipt = r
+	s := c.scope
+	if s == nil {
+		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.ended && c.state == unanswered && s.Has(preset.FinishedCalls) { // the function cannot have seen this reply
+		return
+	}
+	c.state = state
+	c.receipt = r
 }
 
 // CallNames returns the names of the scope's calls.
@@ -137,11 +138,15 @@ func (s *Scope) Receipt() ext.Receipt {
 }
 
 func (s *Scope) receipt(listed bool) ext.Receipt {
-	r := ext.Receipt{Transaction: xid.ID(s.call.XID)}
-	if listed {
-		r.Scopes = append(r.Scopes, ext.Work{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)})
+	if !listed {
+		return s.receiptOf(nil, s.calls)
 	}
-	for _, c := range s.calls {
+	return s.receiptOf([]ext.Work{{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)}}, s.calls)
+}
+
+func (s *Scope) receiptOf(own []ext.Work, calls []*Call) ext.Receipt {
+	r := ext.Receipt{Transaction: xid.ID(s.call.XID), Scopes: own}
+	for _, c := range calls {
 		r.Scopes = append(r.Scopes, c.receipt.Scopes...)
 		r.Unverified = append(r.Unverified, c.receipt.Unverified...)
 		r.Folded.Count += c.receipt.Folded.Count

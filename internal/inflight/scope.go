@@ -41,7 +41,8 @@ type Scope struct {
 	branches uint64
 	unmarked uint64
 	calls    []*Call
-	reply    replyState
+	// excused has the paths that the provisional receipt has left unverified. It is nil if there is no such receipt.
+	excused []string
 	// later is the step that Provisional adds to the paths of further calls.
 	later string
 

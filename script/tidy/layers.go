@@ -273,6 +273,8 @@ func Packages() []Package {
 			[]string{"protocol/native", "protocol/frame"}},
 		{"internal/testing/bubble", false, "a coordinator, clients and SQLite with faults in virtual time, for tests",
 			[]string{"client", "server/api", "server/gateway", "storage/memory"}},
+		{"test/calltrees", false, "tests generated trees of calls through real frameworks and proxies, under faults; a module of its own", nil},
+		{"test/calltrees/internal/protoconflict", false, "lets Connect and dubbo-go run in one process", nil},
 		{"test/alerts", false, "tests the shipped alert rules on the real metrics of incidents; a module of its own", nil},
 		{"test/javaclient", false, "tests with unmodified Java Seata clients, one of them a Spring Boot service", nil},
 		{"internal/testing/javapeer", false, "runs Java programs with a Seata client, for tests", []string{"internal/testing/testenv"}},

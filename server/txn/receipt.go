@@ -47,7 +47,7 @@ var (
 	reportLateWrite = action{effect: true, name: "report a new branch after a commit", run: func(st *step) {
 		e := st.event.(*Register)
 		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
-		if r, ok := revocationOf(e.ResourceID, e.RequestKey); ok && r.Scope != 0 && committed {
+		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 && committed {
 			st.emit(Hazard{Kind: ext.HazardLateWrite, XID: st.s.XID, Cause: "a handler of " + e.ClientID + " has failed after its reply began, and after the transaction had committed"})
 		}
 		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {

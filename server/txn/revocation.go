@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -9,47 +10,91 @@ import (
 
 // revocationOf returns the revocation that a claim stands for. As a claim it needs no new format, and it is ordered with
 // the commit like any registration.
-func revocationOf(resourceID, requestKey string) (ext.Revocation, bool) {
+func revocationOf(resourceID, requestKey, applicationData string) (ext.Revocation, bool) {
 	if resourceID != ClaimPrefix+ext.RevocationService {
 		return ext.Revocation{}, false
 	}
-	return ext.ParseRevocation(strings.TrimPrefix(requestKey, ClaimPrefix))
+	return ext.ParseRevocation(ext.Claim{RequestKey: strings.TrimPrefix(requestKey, ClaimPrefix), Delivery: applicationData})
 }
 
-// findRevoked returns a mismatch if the receipt lists a scope that is revoked, or if a branch has work that is.
-func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *Mismatch {
-	handlers := map[uint64]failedHandler{}
-	paths := map[string]bool{}
-	for i := range s.Branches {
-		b := &s.Branches[i]
-		r, ok := revocationOf(b.ResourceID, b.RequestKey)
-		if ok && r.Scope != 0 {
-			handlers[r.Scope] = failedHandler{b.ClientID, r.Path}
-		} else if ok {
-			paths[r.Path] = true
+// revocations are those of a transaction.
+type revocations struct {
+	// handlers has the failed ones by their scopes.
+	handlers map[uint64]failedHandler
+	// paths has what still counts below each revoked path.
+	paths map[string]remainder
+	// accepted has the scopes that their exceptions list.
+	accepted []ext.Work
+}
+
+type failedHandler struct{ clientID, path string }
+
+// remainder is the exception of a revocation, as sets.
+type remainder struct {
+	scopes     map[uint64]bool
+	unverified map[string]bool
+}
+
+func (all *revocations) add(r ext.Revocation, clientID string) {
+	if all.handlers == nil {
+		all.handlers = map[uint64]failedHandler{}
+		all.paths = map[string]remainder{}
+	}
+	if r.Scope != 0 {
+		all.handlers[r.Scope] = failedHandler{clientID, r.Path}
+		return
+	}
+	all.accepted = append(all.accepted, r.Except.Scopes...)
+	if r.Except.Folded.Count > 0 { // it does not name what counts, so the path stays unverified
+		return
+	}
+	rest := remainder{map[uint64]bool{}, map[string]bool{}}
+	for _, w := range r.Except.Scopes {
+		rest.scopes[w.Scope] = true
+	}
+	for _, path := range r.Except.Unverified {
+		rest.unverified[path] = true
+	}
+	all.paths[r.Path] = rest
+}
+
+// cover reports whether the work of a marked branch is revoked.
+func (all *revocations) cover(m ext.Mark) bool {
+	for i := range len(m.Path) {
+		rest, revoked := all.paths[m.Path[:i+1]]
+		if revoked && !rest.scopes[m.Scope] && !isBelow(m.Path, rest.unverified) {
+			return true
 		}
 	}
-	if len(handlers)+len(paths) == 0 {
+	_, failed := all.handlers[m.Scope]
+	return failed
+}
+
+// findRevoked returns a mismatch if a receipt lists a scope that is revoked, or if a branch has work that is.
+func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *Mismatch {
+	var all revocations
+	for i := range s.Branches {
+		b := &s.Branches[i]
+		if r, ok := revocationOf(b.ResourceID, b.RequestKey, b.ApplicationData); ok {
+			all.add(r, b.ClientID)
+		}
+	}
+	if all.handlers == nil {
 		return nil
 	}
-	for _, w := range receipt.Scopes {
-		if h, failed := handlers[w.Scope]; failed {
+	for _, w := range slices.Concat(receipt.Scopes, all.accepted) {
+		if h, failed := all.handlers[w.Scope]; failed {
 			call := calls.Of(h.path)
 			m := mismatchf(ext.HazardOrphan, "a reply was taken for a success, but its handler failed after it had begun: that of %s%s", h.clientID, behind(call))
 			m.Call = call
 			return m
 		}
 	}
-	for i := range s.Branches { // the receipt may have folded them, or left them unverified
+	for i := range s.Branches {
 		b := &s.Branches[i]
-		mark, marked := ext.ParseMark(b.RequestKey)
-		_, failed := handlers[mark.Scope]
-		if marked && hasWork(b) && (failed || isBelow(mark.Path, paths)) {
+		if mark, marked := ext.ParseMark(b.RequestKey); marked && hasWork(b) && all.cover(mark) {
 			return orphanMismatch(b, calls, "")
 		}
 	}
 	return nil
 }
-
-// failedHandler is one that has revoked its scope.
-type failedHandler struct{ clientID, path string }

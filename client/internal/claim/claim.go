@@ -31,6 +31,11 @@ func Serve(ctx context.Context, f Func) {
 // First reports whether no process has claimed r before. A claim lasts until the transaction is decided, and after
 // that First fails. With an error, the request must not run.
 func First(ctx context.Context, r Request) (bool, error) {
+	return FirstAs(ctx, r, rand.Text())
+}
+
+// FirstAs is First for a delivery with a given name.
+func FirstAs(ctx context.Context, r Request, delivery string) (bool, error) {
 	type answer struct {
 		first bool
 		err   error
@@ -39,7 +44,7 @@ func First(ctx context.Context, r Request) (bool, error) {
 	defer cancel()
 	answers, done := make(chan answer), make(chan struct{})
 	defer close(done)
-	delivery, asked := rand.Text(), 0
+	asked := 0
 	for f := range clients.Range { // they may belong to different clusters, of which only one knows the XID
 		asked++
 		go func() {

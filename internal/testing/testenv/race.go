@@ -23,7 +23,9 @@ var Unwatched = []string{
 // unwatchedModules are the modules that even make race leaves out: they start no goroutine, or only use what the
 // tests of the root module have watched, or a library that has races of its own, as RocketMQ's client, which is closed
 // without a lock.
-var unwatchedModules = []string{"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/seatago"}
+var unwatchedModules = []string{
+	"client/rocketmq", "client/sentinel", "samples/orms", "script/chart", "script/release", "test/alerts", "test/calltrees", "test/seatago",
+}
 
 // RaceFlags returns the given flags of the race detector if the module in that directory is tested with it, else none.
 func RaceFlags(module string, race []string) []string {

@@ -1,0 +1,178 @@
+package calltrees
+
+import (
+	"context"
+	"database/sql"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/sony/gobreaker/v2"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+var (
+	trees = flag.Int("trees", 500, "how many trees have faults; a third as many have none")
+	seed  = flag.Uint64("seed", 1, "the seed of the trees")
+)
+
+// concurrency is how many trees run at once.
+const concurrency = 8
+
+func TestCallTrees(t *testing.T) {
+	testenv.Integration(t)
+	s := startSystem(t)
+	t.Run("without faults", func(t *testing.T) {
+		app := openApplication(t, s)
+		app.placeAll(t, "sound", *trees/3, 0, func(o *order, err error) {
+			assert.NoError(t, err, "a correct program was refused:\n%s", o.nodes[0])
+			assert.Len(t, o.xids, 1, "a correct program was run again:\n%s", o.nodes[0])
+		})
+		require.NoError(t, app.client.Close(t.Context())) // it delivers the reports
+		overview, err := (&operator.Client{Server: app.coordinator}).Overview(t.Context())
+		require.NoError(t, err)
+		assert.Empty(t, overview.Hazards)
+		assert.Empty(t, app.log.String())
+	})
+	t.Run("with faults", func(t *testing.T) {
+		commits, rollbacks := map[fault]int{}, map[fault]int{}
+		openApplication(t, s).placeAll(t, "faulty", *trees, 2, func(o *order, err error) {
+			for _, n := range o.nodes {
+				if n.fired.Load() && err == nil {
+					commits[n.fault]++
+				} else if n.fired.Load() {
+					rollbacks[n.fault]++
+				}
+			}
+		})
+		for _, f := range faults {
+			t.Logf("%5d committed and %5d did not after a handler of which this is true: %s", commits[f], rollbacks[f], f)
+			assert.Positive(t, commits[f]+rollbacks[f], "no tree had the fault: %s", f)
+		}
+		assert.NotEmpty(t, commits, "a preset that refuses everything keeps exact books, too")
+	})
+}
+
+// application is all services of a system. They share a client and a database.
+type application struct {
+	system      *system
+	coordinator string
+	client      *client.Client
+	db          *sql.DB
+	breaker     *gobreaker.CircuitBreaker[string]
+	log         warnings
+}
+
+// warnings collects a log.
+type warnings struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (w *warnings) Write(line []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.text.Write(line)
+}
+
+func (w *warnings) String() string {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.text.String()
+}
+
+func openApplication(t *testing.T, s *system) *application {
+	coordinator, err := servertest.NewServer()
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, coordinator.Close()) })
+	app := &application{system: s, coordinator: coordinator.Address, breaker: newBreaker()}
+	logger := slog.New(slog.NewTextHandler(&app.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	app.client, err = client.Open(t.Context(), client.Config{Addresses: []string{app.coordinator}, ApplicationID: "trees", Preset: 1, Logger: logger})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, app.client.Close(context.Background())) })
+
+	dsn := testenv.MariaDB(t)
+	plain, err := sql.Open("mysql", dsn)
+	require.NoError(t, err)
+	defer func() { assert.NoError(t, plain.Close()) }()
+	_, err = plain.Exec("CREATE TABLE work (run VARCHAR(64) PRIMARY KEY, tree VARCHAR(64) NOT NULL, KEY (tree))")
+	require.NoError(t, err)
+	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.MySQL))
+	app.db, err = datasource.Open(t.Context(), app.client.RM(), datasource.Config{Driver: "mysql", DSN: dsn, Log: logger})
+	require.NoError(t, err)
+	app.db.SetMaxIdleConns(2 * concurrency)
+	t.Cleanup(func() { assert.NoError(t, app.db.Close()) })
+	return app
+}
+
+// placeAll runs trees with up to maxFaults each, and checks their books. It then calls placed, for one at a time.
+func (app *application) placeAll(t *testing.T, name string, count, maxFaults int, placed func(*order, error)) {
+	var (
+		mu    sync.Mutex
+		group errgroup.Group
+	)
+	group.SetLimit(concurrency)
+	for i := range count {
+		r := rand.New(rand.NewPCG(*seed, uint64(i)))
+		faultCount := min(maxFaults, 1+i%2)
+		o := app.newOrder(generate(r, fmt.Sprint(name, i), app.system.routes, faultCount))
+		group.Go(func() error {
+			last, err := o.place(t.Context())
+			if wrong := o.checkBooks(t.Context(), last, err); wrong != nil {
+				t.Errorf("%v\nRun returned %v after %d attempts at this tree of -seed %d:\n%s", wrong, err, len(o.xids), *seed, o.nodes[0])
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			placed(o, err)
+			return nil
+		})
+	}
+	require.NoError(t, group.Wait())
+}
+
+func (app *application) newOrder(nodes []*node) *order {
+	o := &order{app: app, nodes: nodes, runs: map[string]*run{}, stored: map[*node]string{}}
+	for _, n := range nodes {
+		app.system.nodes.Store(n.id, placed{n, o})
+	}
+	return o
+}
+
+// checkBooks compares the database with what the application has seen. outcome is the error of Run.
+func (o *order) checkBooks(ctx context.Context, last *run, outcome error) error {
+	for _, x := range o.xids {
+		if _, err := o.app.client.TM().Wait(ctx, x); err != nil {
+			return err
+		}
+	}
+	var committed string
+	const query = "SELECT COALESCE(GROUP_CONCAT(run ORDER BY BINARY run SEPARATOR ' '), '') FROM work WHERE tree = ?"
+	if err := o.app.db.QueryRowContext(ctx, query, o.nodes[0].id).Scan(&committed); err != nil {
+		return err
+	}
+	var seen []string
+	if outcome == nil {
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		var err error
+		if seen, err = o.seen(last); err != nil {
+			return err
+		}
+	}
+	if want := strings.Join(seen, " "); committed != want {
+		return fmt.Errorf("the application saw [%s] succeed, but [%s] is committed", want, committed)
+	}
+	return nil
+}

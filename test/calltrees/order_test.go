@@ -1,0 +1,235 @@
+package calltrees
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sony/gobreaker/v2"
+
+	"github.com/qiao-tx/qiao/tm"
+)
+
+const (
+	// shortTimeout is one that a fault outlasts. The oracle holds wherever it strikes.
+	shortTimeout = 50 * time.Millisecond
+	longTimeout  = 2 * time.Minute
+	// abandonedFor is how long a commit that waits for an abandoned call has to wait.
+	abandonedFor = 2 * time.Second
+)
+
+var errInjected = errors.New("an injected failure")
+
+// order is the application's side of one tree.
+type order struct {
+	app   *application
+	nodes []*node
+	xids  []string
+
+	mu   sync.Mutex
+	runs map[string]*run
+	// stored has the reply of each idempotent node that has given one.
+	stored map[*node]string
+	// attemptOver is closed when the abandoned calls of the present attempt may go on.
+	attemptOver <-chan struct{}
+}
+
+// run is one execution of a node. Its id is its reply, and the key of its row.
+type run struct {
+	id        string
+	node      *node
+	completed atomic.Bool
+	// saw has the replies that it has taken for a success. It is guarded by order.mu.
+	saw []string
+}
+
+// place runs the tree as a transaction, and returns the run of its last attempt.
+func (o *order) place(ctx context.Context) (last *run, err error) {
+	var endAttempt func()
+	hook := tm.Hook{
+		AfterBegin: func(_ context.Context, tx tm.Info) {
+			over := make(chan struct{})
+			endAttempt = sync.OnceFunc(func() { close(over) })
+			o.mu.Lock()
+			defer o.mu.Unlock()
+			o.attemptOver = over
+			o.xids = append(o.xids, tx.XID)
+		},
+		BeforeCommit:    func(context.Context, tm.Info) { time.AfterFunc(abandonedFor, endAttempt) },
+		AfterCompletion: func(context.Context, tm.Info, error) { endAttempt() },
+	}
+	root := o.nodes[0]
+	opts := tm.Options{Name: "order", BusinessKey: root.id, Timeout: longTimeout, Retries: 2, Hooks: []tm.Hook{hook}}
+	err = o.app.client.TM().Run(ctx, opts, func(ctx context.Context) error {
+		last = o.begin(root)
+		return o.execute(ctx, last)
+	})
+	return last, err
+}
+
+func (o *order) begin(n *node) *run {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	r := &run{id: fmt.Sprint(n.id, "#", len(o.runs)), node: n}
+	o.runs[r.id] = r
+	return r
+}
+
+// handle is the handler of n. A streamed reply is sent before the work, and any other after it.
+func (o *order) handle(ctx context.Context, n *node, reply func(string) error) error {
+	o.mu.Lock()
+	stored := o.stored[n]
+	o.mu.Unlock()
+	if stored != "" {
+		return reply(stored)
+	}
+	r := o.begin(n)
+	if n.route.streams {
+		return errors.Join(reply(r.id), o.execute(ctx, r))
+	}
+	if err := o.execute(ctx, r); err != nil {
+		return err
+	}
+	if n.style == idempotent {
+		o.mu.Lock()
+		o.stored[n] = r.id
+		o.mu.Unlock()
+	}
+	return reply(r.id)
+}
+
+func (o *order) execute(ctx context.Context, r *run) error {
+	if r.node.style == inline || r.node.style == idempotent {
+		return o.work(ctx, r)
+	}
+	returned := make(chan struct{})
+	defer close(returned)
+	if r.node.style == inCancelledTask {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, longTimeout)
+		defer cancel()
+	}
+	return tm.Go(ctx, func(ctx context.Context) error {
+		<-returned
+		return o.work(ctx, r)
+	})
+}
+
+func (o *order) work(ctx context.Context, r *run) error {
+	n := r.node
+	if n.fires(failsEarly) {
+		return errInjected
+	}
+	if n.stalled != nil {
+		o.stall(n)
+	}
+	if n.reads {
+		if err := o.app.system.readCached(ctx); err != nil {
+			return err
+		}
+	}
+	if n.writes {
+		if _, err := o.app.db.ExecContext(ctx, "INSERT INTO work (run, tree) VALUES (?, ?)", r.id, o.nodes[0].id); err != nil {
+			return err
+		}
+	}
+	for _, child := range n.calls {
+		if err := o.callOrFallBack(ctx, r, child); err != nil {
+			return err
+		}
+	}
+	if n.fires(failsLate) {
+		return errInjected
+	}
+	if n.fires(callerTimesOut) || n.fires(serverTimesOut) {
+		time.Sleep(2 * shortTimeout)
+	}
+	r.completed.Store(true)
+	return nil
+}
+
+// stall keeps a handler waiting beyond the return of its caller.
+func (o *order) stall(n *node) {
+	o.mu.Lock()
+	over := o.attemptOver
+	o.mu.Unlock()
+	select {
+	case n.stalled <- struct{}{}:
+	default: // the request was repeated
+	}
+	<-over
+}
+
+// stalling returns a copy of n for one call, so that no other call can be taken for the one that stalls.
+func (o *order) stalling(n *node) *node {
+	twin := &node{id: n.id + "-stalled", route: n.route, style: n.style, writes: n.writes, calls: n.calls, stalled: make(chan struct{}, 1)}
+	o.app.system.nodes.Store(twin.id, placed{twin, o})
+	return twin
+}
+
+func (o *order) callOrFallBack(ctx context.Context, from *run, n *node) error {
+	reply, err := o.app.breaker.Execute(func() (string, error) { return o.call(ctx, n) })
+	if err != nil && n.fallback != nil {
+		reply, err = o.call(ctx, n.fallback)
+	}
+	if err != nil {
+		return err
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	from.saw = append(from.saw, reply)
+	return nil
+}
+
+// newBreaker returns one that never opens, since all trees share it.
+func newBreaker() *gobreaker.CircuitBreaker[string] {
+	return gobreaker.NewCircuitBreaker[string](gobreaker.Settings{ReadyToTrip: func(gobreaker.Counts) bool { return false }})
+}
+
+// call makes the call on a goroutine of its own, as breakers with a time-out do.
+func (o *order) call(ctx context.Context, n *node) (string, error) {
+	if n.fires(abandoned) {
+		n = o.stalling(n)
+	}
+	if n.expects(callerTimesOut) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, shortTimeout)
+		defer cancel()
+	}
+	var reply string
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		reply, err = n.route.call(ctx, n)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return reply, err
+	case <-n.stalled:
+		return "", errors.New("the breaker has given up")
+	}
+}
+
+// seen returns the rows whose insertion the application has seen succeed, starting from a run.
+func (o *order) seen(r *run) (rows []string, err error) {
+	if !r.completed.Load() {
+		return nil, fmt.Errorf("the reply of %s was taken for a success, but it has not completed its work", r.id)
+	}
+	if r.node.writes {
+		rows = append(rows, r.id)
+	}
+	for _, id := range r.saw {
+		below, err := o.seen(o.runs[id])
+		if err != nil {
+			return nil, err
+		}
+		rows = append(rows, below...)
+	}
+	slices.Sort(rows)
+	return rows, nil
+}

@@ -1,0 +1,95 @@
+package calltrees
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"testing"
+)
+
+// route is a way to call a handler: a client, perhaps a proxy, and a server.
+type route struct {
+	name string
+	// call returns the handler's reply once all of it has arrived.
+	call func(ctx context.Context, n *node) (string, error)
+
+	overHTTP bool
+	// streams means that the reply begins before the handler's work.
+	streams bool
+	// hasHeaders means that the call can carry an idempotency key.
+	hasHeaders bool
+	// hasTimeout means that the server has a time-out middleware.
+	hasTimeout bool
+}
+
+func (r *route) canHave(f fault) bool {
+	switch f {
+	case serverTimesOut:
+		return r.hasTimeout
+	case cutReply:
+		return r.overHTTP
+	case repeated:
+		return r.overHTTP || !r.streams
+	case abandoned: // a reply that has begun counts as a success unless it breaks
+		return !r.streams
+	}
+	return true
+}
+
+// system has the servers of all frameworks. Their requests name the node whose handler is to run.
+type system struct {
+	routes []*route
+	// cached is the URL of a page in nginx's cache.
+	cached string
+	nodes  sync.Map // id to placed
+}
+
+// placed is a node with the order that it belongs to.
+type placed struct {
+	*node
+	order *order
+}
+
+// startSystem starts servers that last until the test ends, and those of Dubbo until the process does.
+func startSystem(t *testing.T) *system {
+	s := new(system)
+	s.addHTTP(t)
+	s.addGRPC(t)
+	s.addConnect(t)
+	s.addDubbo(t)
+	return s
+}
+
+func (s *system) find(id string) placed {
+	p, _ := s.nodes.Load(id)
+	return p.(placed)
+}
+
+func (s *system) handle(ctx context.Context, id string, reply func(string) error) error {
+	p := s.find(id)
+	return p.order.handle(ctx, p.node, reply)
+}
+
+// answer is handle for a unary call.
+func (s *system) answer(ctx context.Context, id string) (reply string, err error) {
+	err = s.handle(ctx, id, func(text string) error {
+		reply = text
+		return nil
+	})
+	return reply, err
+}
+
+var errLost = errors.New("the reply was lost")
+
+// deliver stands for an unreliable network in front of an RPC server's filters.
+func (s *system) deliver(id string, serve func() error) error {
+	n := s.find(id)
+	if n.fires(repeated) {
+		_ = serve()
+	}
+	err := serve()
+	if n.fires(lostReply) {
+		return errLost
+	}
+	return err
+}
