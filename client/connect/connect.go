@@ -83,6 +83,9 @@ func send(ctx context.Context, next goconnect.UnaryFunc, request goconnect.AnyRe
 		return nil, call.Done(goconnect.NewError(goconnect.CodeUnavailable, err))
 	}
 	response, err := callWithHeaders(ctx, call, next, request)
+	if err := callfault.AwaitReply(ctx, request.Spec().Procedure); err != nil {
+		return nil, call.Done(goconnect.NewError(goconnect.CodeDeadlineExceeded, err))
+	}
 	if err != nil {
 		return response, call.Done(err, metadata(err))
 	}

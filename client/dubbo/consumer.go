@@ -55,7 +55,7 @@ func (f consumerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 // commit what the provider did not do.
 func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
 	op := inflight.StartCall(ctx, inv.MethodName()) // of a stream, only its opening
-	defer op.Done(nil)                                               // after a panic
+	defer op.Done(nil)                              // after a panic
 	ctx, call := send(ctx, next, inv)
 	if err := injectFault(ctx, next, inv); err != nil {
 		op.Done(err)
@@ -63,6 +63,9 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 	}
 	done := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
+	if err := awaitReply(ctx, inv); err != nil {
+		answer.SetError(err)
+	}
 	if reply, ok := inv.Reply().(*any); ok && reply != nil && answer.Error() == nil {
 		if thrown, ok := (*reply).(java_exception.Throwabler); ok {
 			*reply = nil
@@ -76,11 +79,23 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 
 // injectFault applies what server/txtest has planned for a call that waits for one reply.
 func injectFault(ctx context.Context, next base.Invoker, inv base.Invocation) error {
-	if inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) != constant.CallUnary ||
-		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" {
+	if !waitsForOneReply(inv) {
 		return nil
 	}
 	return callfault.Inject(ctx, callfault.RPC, inv.MethodName(), func() { next.Invoke(ctx, inv) })
+}
+
+// awaitReply lets server/txtest delay the reply of such a call.
+func awaitReply(ctx context.Context, inv base.Invocation) error {
+	if !waitsForOneReply(inv) {
+		return nil
+	}
+	return callfault.AwaitReply(ctx, inv.MethodName())
+}
+
+func waitsForOneReply(inv base.Invocation) bool {
+	return inv.GetAttributeWithDefaultValue(constant.CallTypeKey, constant.CallUnary) == constant.CallUnary &&
+		inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") != "true"
 }
 
 // OnResponse implements filter.Filter.

@@ -65,6 +65,9 @@ func UnaryClient(ctx context.Context, method string, request, reply any, conn *g
 	}
 	var header, trailer metadata.MD
 	err = invoke(ctx, method, request, reply, conn, append(slices.Clip(opts), gogrpc.Header(&header), gogrpc.Trailer(&trailer))...)
+	if err := callfault.AwaitReply(ctx, method); err != nil {
+		return call.Done(status.FromContextError(err).Err())
+	}
 	return call.Done(err, header, trailer)
 }
 

@@ -11,16 +11,27 @@ import (
 	"github.com/qiao-tx/qiao/internal/callfault"
 )
 
-// send passes a request to Base, after the fault that server/txtest may have planned for it. It may replace r's body.
+// send passes a request to Base, with the fault that server/txtest may have planned for it. It may replace r's body.
 func (t *Transport) send(r *nethttp.Request, name string) (*nethttp.Response, error) {
-	if !isStream(r) {
-		var unreadable error
-		lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
-		if err := cmp.Or(unreadable, lost); err != nil {
-			return nil, err
-		}
+	if isStream(r) {
+		return t.base().RoundTrip(r)
 	}
-	return t.base().RoundTrip(r)
+	var unreadable error
+	lost := callfault.Inject(r.Context(), callfault.RPC, name, func() { unreadable = t.sendAndDiscard(r) })
+	if err := cmp.Or(unreadable, lost); err != nil {
+		return nil, err
+	}
+	response, err := t.base().RoundTrip(r)
+	if err != nil || response == nil {
+		return response, err
+	}
+	if err := callfault.AwaitReply(r.Context(), name); err != nil {
+		if response.Body != nil {
+			_ = response.Body.Close()
+		}
+		return nil, err
+	}
+	return response, nil
 }
 
 // sendAndDiscard sends a copy of r. It fails only if r's body does.

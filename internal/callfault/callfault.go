@@ -1,4 +1,4 @@
-// Package callfault lets server/txtest lose and repeat the calls of a transaction, without a change to the application.
+// Package callfault lets server/txtest lose, repeat and delay the calls of a transaction, without a change to the application.
 //
 // A plan applies only to the transactions of one coordinator, so tests can run in parallel. Outside of tests there is
 // none, and a call costs one atomic load.
@@ -43,11 +43,14 @@ const (
 // Plan chooses the fault of a call.
 type Plan func(kind Kind, name string) Fault
 
+// Hold may delay the reply of a call that was made with ctx. It returns the error of ctx if that has ended meanwhile.
+type Hold func(ctx context.Context, name string) error
+
 var errLost = errors.New("txtest has lost the reply")
 
 var (
-	used  atomic.Bool
-	plans sync.Map // by the coordinator's address
+	used         atomic.Bool
+	plans, holds sync.Map // by the coordinator's address
 )
 
 // Install applies a plan to the transactions of the coordinator at an address, until remove is called.
@@ -76,4 +79,25 @@ func Inject(ctx context.Context, kind Kind, name string, discard func()) error {
 		return errLost
 	}
 	return nil
+}
+
+// InstallHold is Install for replies.
+func InstallHold(address string, h Hold) (remove func()) {
+	holds.Store(address, h)
+	used.Store(true)
+	return func() { holds.Delete(address) }
+}
+
+// AwaitReply follows a unary call that has got its reply, before the receipt is taken. After an error, which is that of
+// ctx, the caller drops the reply.
+func AwaitReply(ctx context.Context, name string) error {
+	if !used.Load() {
+		return nil
+	}
+	address, _, _ := xid.Parse(xid.Owner(ctx))
+	hold, ok := holds.Load(address)
+	if !ok {
+		return nil
+	}
+	return hold.(Hold)(ctx, name)
 }

@@ -347,7 +347,7 @@ func Packages() []Package {
 		{"internal/inflight", false, "tracks the writes and calls that a commit has to wait for, and collects their receipts", []string{"internal/hazard", "internal/preset"}},
 		{"internal/preset", false, "the numbered sets of safe defaults, and those of the process", nil},
 		{"internal/hazard", false, "reports signs that a transaction may not be atomic", []string{"protocol/ext"}},
-		{"internal/callfault", false, "lets server/txtest lose and repeat calls", []string{"protocol/xid"}},
+		{"internal/callfault", false, "lets server/txtest lose, repeat and delay calls", []string{"protocol/xid"}},
 		{"internal/rowdiff", pure, "the changed rows of a dirty rollback, and their form in a message", nil},
 		{"internal/phasetwo", false, "marks the context in which a client handles a phase-two request", []string{"internal/exactjson"}},
 		{"internal/backoff", pure, "the delays of exponential back-off; every package may import it", nil},

@@ -40,6 +40,7 @@ func Start(t testing.TB) *Coordinator {
 		Configure: func(cfg *coordinator.Config) {
 			c.store = watchedStore{cfg.Store, make(chan struct{}, 1)}
 			cfg.Store, cfg.Dispatcher = c.store, faultyDispatcher{cfg.Dispatcher, &c.injector}
+			cfg.Hazards.Observe(c.injector.noteHazard)
 			cfg.PollEvery, cfg.Machine.RetryMillis, cfg.Machine.RetryMaxMillis = 10*time.Millisecond, 5, 200
 		},
 		Wrap: func(inner *coordinator.Coordinator) gateway.Coordinator {
@@ -51,8 +52,10 @@ func Start(t testing.TB) *Coordinator {
 	}
 	c.Address = s.Address
 	remove := callfault.Install(c.Address, c.injector.plan)
+	removeHold := callfault.InstallHold(c.Address, c.injector.holdReply)
 	t.Cleanup(func() {
 		remove()
+		removeHold()
 		if err := s.Close(); err != nil {
 			t.Errorf("stop the coordinator: %v", err)
 		}
@@ -118,7 +121,7 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 	case *protocol.GlobalBegin:
 		return f.Coordinator.Handle(from, m, head, func(answer protocol.Message, head map[string]string) {
 			if begun, ok := answer.(*protocol.GlobalBeginResult); ok {
-				f.injector.update(func(o *observed) { o.names[begun.XID] = m.Name })
+				f.injector.begun(begun.XID, m.Name)
 			}
 			reply(answer, head)
 		})
@@ -131,6 +134,9 @@ func (f faultyRequests) Handle(from coordinator.Caller, m protocol.Message, head
 			})
 		}
 	case *protocol.BranchRegister:
+		f.injector.update(func(o *observed) {
+			o.compensated = o.compensated || m.Type != protocol.TypeAT && m.Type != protocol.TypeXA
+		})
 		if _, hit := f.injector.reach(registration, branchName(from, m)); hit {
 			reply(coordinator.Failed(m, "txtest has failed the registration"), nil)
 			return true

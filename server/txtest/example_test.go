@@ -19,7 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// TestExample is a complete test of two services. To see it fail, set Checked to false, or give the request
+// TestExample is a complete test of two services. To see it fail, leave Preset out, or give the request
 // context.Background().
 //
 //	go test -v -run TestExample ./server/txtest
@@ -79,9 +79,9 @@ func openService(t *testing.T, coordinator *txtest.Coordinator, name, table stri
 	_, err = plain.ExecContext(ctx, table)
 	require.NoError(t, errors.Join(err, datasource.CreateUndoTable(ctx, plain, datasource.SQLite), plain.Close()))
 
-	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: name, TM: tm.Config{Checked: true}})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: name, Preset: 1})
 	require.NoError(t, err)
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, errors.Join(c.Close(context.Background()), db.Close())) })
 	return c, db

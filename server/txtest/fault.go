@@ -3,8 +3,10 @@ package txtest
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/qiao-tx/qiao/internal/callfault"
+	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // kind is a kind of event at which a fault can be injected.
@@ -14,6 +16,7 @@ const (
 	commit       kind = "transaction"
 	registration kind = "branch"
 	call         kind = "call"
+	reply        kind = "reply of call"
 	step         kind = "step"
 	finalStep    kind = "step without compensation"
 )
@@ -41,13 +44,18 @@ type fault struct {
 	repeats bool
 	// phaseTwoTwice repeats every phase-two request and compensation.
 	phaseTwoTwice bool
+	// delay is the longest time for which a reply is held. With overlaps, it arrives as soon as the flow does other work.
+	delay    time.Duration
+	overlaps bool
 }
 
-// faults returns the faults to try on a flow whose clean run is o.
+// faults returns the faults to try on a flow whose clean run is o, apart from slow calls.
 func (o observed) faults() []fault {
 	var undoing, others []fault
 	for _, p := range o.points {
 		switch f := (fault{at: p}); {
+		case p.kind == reply:
+			continue
 		case f.undoes():
 			undoing = append(undoing, f, fault{at: p, phaseTwoTwice: true})
 		case p.kind != finalStep: // which nothing could undo
@@ -83,6 +91,10 @@ func (f fault) String() string {
 	switch {
 	case f.at.kind == "":
 		return "repeated phase two"
+	case f.at.kind == reply && f.overlaps:
+		return "slow " + f.at.String() + ", which arrives during the next step"
+	case f.at.kind == reply:
+		text = "slow "
 	case f.repeats:
 		text = "repeated "
 	case f.at.kind == commit:
@@ -109,6 +121,13 @@ type observed struct {
 	injected bool
 	// resumed is whether a saga has ended in doubt, so that the coordinator had it continued.
 	resumed bool
+	// compensated is whether the run has work that only the application's code can undo.
+	compensated bool
+	// preset is whether the process had a client with a preset when a transaction began.
+	preset bool
+	// held is set once a reply is delayed, and overtaken if the flow has gone on meanwhile.
+	held      *heldReply
+	overtaken bool
 }
 
 // injector records the events of the current run, and decides which of them has a fault.
@@ -116,6 +135,8 @@ type injector struct {
 	mu    sync.Mutex
 	fault fault
 	seen  observed
+	// late is nil outside of Atomic.
+	late *lateHazards
 }
 
 // arm begins a run, and returns what has happened in the last.
@@ -133,10 +154,25 @@ func (in *injector) update(change func(*observed)) {
 	change(&in.seen)
 }
 
+// begun records a transaction.
+func (in *injector) begun(xid, name string) {
+	in.update(func(o *observed) {
+		o.names[xid] = name
+		o.preset = o.preset || preset.OfProcess() != 0
+		if in.late != nil && in.fault == (fault{}) {
+			in.late.faultless[xid] = true
+		}
+	})
+}
+
 // reach records a point, and returns its fault, if it has one.
 func (in *injector) reach(k kind, name string) (f fault, hit bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
+	if k != commit && k != reply {
+		in.overtake()
+	}
+	in.seen.compensated = in.seen.compensated || k == step || k == finalStep
 	p := point{kind: k, name: name}
 	for _, earlier := range in.seen.points {
 		if earlier.kind == k {

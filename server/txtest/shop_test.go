@@ -64,6 +64,10 @@ type shop struct {
 type work func(ctx context.Context, order string) error
 
 func openShop(t *testing.T, e engine, mode datasource.Mode, checked bool) *shop {
+	return openShopWith(t, e, mode, client.Config{TM: tm.Config{Checked: checked}})
+}
+
+func openShopWith(t *testing.T, e engine, mode datasource.Mode, cfg client.Config) *shop {
 	ctx, dsn := t.Context(), e.dsn(t)
 	s := &shop{engine: e, t: t, coordinator: txtest.Start(t)}
 	var err error
@@ -75,7 +79,9 @@ func openShop(t *testing.T, e engine, mode datasource.Mode, checked bool) *shop 
 		"CREATE TABLE stock (item VARCHAR(20) NOT NULL PRIMARY KEY, n INT NOT NULL, frozen INT NOT NULL, touched TIMESTAMP NULL, sold_out TIMESTAMP NULL)",
 		"CREATE TABLE movement (reference VARCHAR(100), n INT)"))
 	require.NoError(t, datasource.CreateUndoTable(ctx, s.plain, e.dialect))
-	s.client, err = client.Open(ctx, client.Config{Addresses: []string{s.coordinator.Address}, ApplicationID: "shop", TM: tm.Config{Checked: checked}})
+	cfg.Addresses = []string{s.coordinator.Address}
+	cfg.ApplicationID = "shop"
+	s.client, err = client.Open(ctx, cfg)
 	require.NoError(t, err)
 	s.db, err = datasource.Open(ctx, s.client.RM(), datasource.Config{Driver: e.driver, DSN: dsn, Mode: mode})
 	require.NoError(t, err)
@@ -102,6 +108,7 @@ func exec(ctx context.Context, db execer, statements ...string) error {
 func (s *shop) flow(w work) txtest.Flow {
 	return txtest.Flow{
 		Databases: map[string]*sql.DB{"shop": s.db},
+		Skip:      []string{"slow reply", "late writes"}, // they take time, and have tests of their own
 		Reset: func(ctx context.Context) error {
 			return exec(ctx, s.db, "DELETE FROM line", "DELETE FROM orders", "DELETE FROM movement", "DELETE FROM stock", s.restart,
 				"INSERT INTO stock VALUES ('tea', 10, 0, '2020-01-01 00:00:00', NULL), ('rice', 5, 0, CURRENT_TIMESTAMP, NULL)")

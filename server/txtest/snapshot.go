@@ -53,6 +53,34 @@ const (
 		WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND n.nspname !~ '^(pg_|information_schema$)'`
 )
 
+// dialect has the queries for a database's tables, and for its triggers.
+type dialect struct{ tables, triggers string }
+
+// dialectOf asks the database, because the type of its driver may be wrapped.
+func dialectOf(ctx context.Context, db *sql.DB) dialect {
+	var version string
+	if err := db.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
+		return dialect{sqliteTables, "SELECT name FROM sqlite_master WHERE type = 'trigger'"}
+	}
+	if strings.Contains(version, "PostgreSQL") {
+		return dialect{postgresTables, "SELECT tgname::text FROM pg_trigger WHERE NOT tgisinternal"}
+	}
+	return dialect{mysqlTables, "SELECT trigger_name FROM information_schema.triggers WHERE trigger_schema = DATABASE()"}
+}
+
+func (f *Flow) hasTriggers(ctx context.Context) (bool, error) {
+	for name, db := range f.Databases {
+		_, triggers, err := query[string](ctx, db, dialectOf(ctx, db).triggers)
+		if err != nil {
+			return false, fmt.Errorf("list the triggers of database %s: %w", name, err)
+		}
+		if len(triggers) > 0 {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
 var ownTable = regexp.MustCompile(`(?i)(^|\.)(undo_log|tcc_fence_log|seata_state_\w+|qiao_(resource|inbox|outbox\w*|saga_\w+))$`)
 
 func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {
@@ -78,14 +106,7 @@ func (f *Flow) snapshot(ctx context.Context) (snapshot, error) {
 }
 
 func (f *Flow) readDatabase(ctx context.Context, into snapshot, database string, db *sql.DB) error {
-	// The driver's type would not tell the dialect, since it may be wrapped.
-	list, version := mysqlTables, ""
-	if err := db.QueryRowContext(ctx, "SELECT version()").Scan(&version); err != nil {
-		list = sqliteTables
-	} else if strings.Contains(version, "PostgreSQL") {
-		list = postgresTables
-	}
-	_, tables, err := query[sql.NullString](ctx, db, list)
+	_, tables, err := query[sql.NullString](ctx, db, dialectOf(ctx, db).tables)
 	if err != nil {
 		return err
 	}

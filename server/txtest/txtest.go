@@ -1,7 +1,7 @@
 // Package txtest tests that a flow of your application is atomic: that it has all of its effects, or none.
 //
 // It runs the flow without a fault, and then once for each fault that the flow can meet: a forced rollback, a failed
-// branch registration, a lost reply, a repeated call, and a repeated phase two. A run that succeeds must leave the
+// branch registration, a lost reply, a slow or repeated call, and a repeated phase two. A run that succeeds must leave the
 // tables as the clean run did, and one that fails must leave them as they were. That finds a forgotten context, a pool
 // that bypasses Qiao, an ignored error, an incomplete compensation, and work that is done twice.
 //
@@ -27,6 +27,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -54,14 +55,39 @@ type Flow struct {
 // Atomic runs the flow under each fault, and fails the test for each run that leaves other data than its result
 // promises. It also fails if the clean run fails or changes nothing. Nothing else may use the coordinator or write to the
 // databases meanwhile.
+//
+// What slow calls, late writes and stray modification times reveal fails the test only if the process has a client with
+// client.Config.Preset. Otherwise it is logged.
 func (c *Coordinator) Atomic(t testing.TB, f Flow) {
 	t.Helper()
 	c.exclusive.Lock()
 	defer c.exclusive.Unlock()
 	f.Timeout = cmp.Or(f.Timeout, time.Minute)
-	if err := (&check{t: t, c: c, Flow: f}).all(); err != nil {
+	late, stop := c.injector.collectLateHazards()
+	defer stop()
+	k := &check{t: t, c: c, Flow: f, late: late}
+	if err := k.all(); err != nil {
 		t.Errorf("txtest: %v", err)
+		return
 	}
+	// The stricter checks come last, so that their runs cannot affect the verdict of the others.
+	if !k.clean.preset {
+		k.t = advisory{t}
+	}
+	for _, stricter := range []func() error{k.checkTimes, k.trySlowCalls, k.watchForLateWrites} {
+		if err := stricter(); err != nil {
+			k.t.Errorf("txtest: %v", err)
+			return
+		}
+	}
+}
+
+// advisory is a test whose failures are only logged.
+type advisory struct{ testing.TB }
+
+func (a advisory) Errorf(format string, args ...any) {
+	a.Helper()
+	a.Logf(format+"\nWith client.Config.Preset, this fails the test.", args...)
 }
 
 // check is one call of Atomic.
@@ -70,6 +96,9 @@ type check struct {
 	t               testing.TB
 	c               *Coordinator
 	clean, previous *result
+	// undone is a run that did as much as possible, and undid it.
+	undone *result
+	late   <-chan ext.Hazard
 }
 
 // result is what one run has done.
@@ -91,28 +120,22 @@ func (k *check) all() error {
 			"process makes with the transaction's context through client/http, client/grpc, client/connect or client/dubbo")
 	}
 	var succeeded []*result
-	var undone *result // a run that did as much as possible, and undid it
 	for _, f := range k.clean.faults() {
-		if f.phaseTwoTwice && f.undoes() && (undone == nil || undone.fault.at != f.at) {
+		if f.phaseTwoTwice && f.undoes() && (k.undone == nil || k.undone.fault.at != f.at) {
 			continue // the undo does not even work once
 		}
-		if slices.ContainsFunc(k.Skip, func(text string) bool { return strings.Contains(f.String(), text) }) {
-			k.t.Logf("txtest: %v: skipped", f)
-			continue
-		}
-		r, err := k.runWith(f)
+		r, err := k.try(f)
 		switch {
 		case err != nil:
-			return fmt.Errorf("%v: %w", f, err)
-		case !r.injected:
-			k.t.Logf("txtest: %v: not tested, because the run did not come to that", f)
+			return err
+		case r == nil:
 		case r.err == nil, r.resumed && len(k.leftovers(r)) > 0:
 			succeeded = append(succeeded, r)
-		case k.report(r, k.leftovers(r)) && (f.undoes() || undone == nil || !undone.fault.undoes()):
-			undone = r
+		case k.report(r, k.leftovers(r)) && (f.undoes() || k.undone == nil || !k.undone.fault.undoes()):
+			k.undone = r
 		}
 	}
-	generated, err := k.generatedColumns(undone)
+	generated, err := k.generatedColumns()
 	if err != nil {
 		return err
 	}
@@ -123,6 +146,33 @@ func (k *check) all() error {
 		k.report(r, compare(k.clean.after, r.after, generated))
 	}
 	return nil
+}
+
+// try runs the flow with a fault. The result is nil if that is skipped, or was not met.
+func (k *check) try(f fault) (*result, error) {
+	k.t.Helper()
+	if k.skips(f.String()) {
+		return nil, nil
+	}
+	r, err := k.runWith(f)
+	if err != nil {
+		return nil, fmt.Errorf("%v: %w", f, err)
+	}
+	if !r.injected {
+		k.t.Logf("txtest: %v: not tested, because the run did not come to that", f)
+		return nil, nil
+	}
+	return r, nil
+}
+
+// skips reports whether Flow.Skip leaves a check out, and logs that.
+func (k *check) skips(description string) bool {
+	k.t.Helper()
+	skipped := slices.ContainsFunc(k.Skip, func(text string) bool { return strings.Contains(description, text) })
+	if skipped {
+		k.t.Logf("txtest: %s: skipped", description)
+	}
+	return skipped
 }
 
 func (k *check) runClean() (err error) {
@@ -163,6 +213,7 @@ func (k *check) run(f fault, reset bool) (r *result, err error) {
 	}
 	k.c.injector.arm(f)
 	r.err = k.Run(ctx)
+	k.c.injector.releaseReply()
 	err = k.c.settle(ctx)
 	r.observed = k.c.injector.arm(fault{})
 	if err != nil {
@@ -199,7 +250,8 @@ func (k *check) prepare(ctx context.Context, reset bool) (snapshot, error) {
 // generatedColumns returns the columns in which a second clean run differs from the first. It is the last run, so a
 // timestamp that is equal in both was equal in all between. It follows an undone run without a reset, so sequences have
 // advanced as they do in a retry, even if Reset restarts them.
-func (k *check) generatedColumns(undone *result) (columns, error) {
+func (k *check) generatedColumns() (columns, error) {
+	undone := k.undone
 	var last *result
 	var err error
 	if undone != nil {
@@ -254,10 +306,12 @@ func (r *result) advice() string {
 		return "Confirms, cancels, steps and compensations must be idempotent: use TCC's fence, or the step's key."
 	case r.err != nil:
 		return outside
+	case f.at.kind == reply:
+		return "A call that is given up may still succeed. Set client.Config.Preset, and cancel the call's context before a fallback or a retry begins."
 	case len(r.names) > 1:
 		return "The flow ran several transactions, and a failed one may have left something, also in a variable. " + outside
 	case f.repeats:
-		return "Proxies and clients repeat calls. Set tm.Config.Checked, or make the callee idempotent."
+		return "Proxies and clients repeat calls. Set client.Config.Preset or tm.Config.Checked, or make the callee idempotent."
 	}
 	return "Look for an error that is ignored, or for a call that is retried without tm.Config.Checked."
 }

@@ -155,7 +155,7 @@ func TestIgnoreSkipAndState(t *testing.T) {
 	f.State = func(context.Context) (map[string]any, error) { return map[string]any{"mails": mails.Load()}, nil }
 	assert.Regexp(t, rolledBack+`  Flow.State, row \(key="mails"\): value is 1, want 0`, s.atomic(f).failures)
 
-	f.Skip = []string{"forced rollback"}
+	f.Skip = append(f.Skip, "forced rollback")
 	assert.Empty(t, s.atomic(f).failures)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// Faults tests that server/txtest can lose and repeat a framework's unary calls. serve is as for Run.
+// Faults tests that server/txtest can lose, repeat and delay a framework's unary calls. serve is as for Run.
 func Faults(t *testing.T, serve func(handler Func) Func) {
 	const coordinator = "faults:8091"
 	x := xid.New(coordinator, lastID.Add(1))
@@ -30,4 +30,8 @@ func Faults(t *testing.T, serve func(handler Func) Func) {
 	require.Equal(t, "orphan known", tx.Branches())
 	require.ErrorContains(t, call(inflight.AcceptErrors(ctx), callfault.LoseReply), "lost the reply")
 	require.Equal(t, "orphan known orphan", tx.Branches())
+
+	defer callfault.InstallHold(coordinator, func(context.Context, string) error { return context.DeadlineExceeded })()
+	require.ErrorContains(t, remote(ctx), "deadline exceeded")
+	require.Equal(t, "orphan known orphan orphan", tx.Branches())
 }

@@ -1,0 +1,191 @@
+package txtest_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/server/txtest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// A preset concerns the whole process, so no test of this file may run in parallel with others.
+
+var withPreset = client.Config{Preset: 1}
+
+// patience is how long a breaker waits for a reply. It counts from the end of the work, which a busy machine may delay.
+const patience = 300 * time.Millisecond
+
+// only leaves out the faults that other tests cover, and one of the two checks that take time.
+func only(f txtest.Flow, without string) txtest.Flow {
+	f.Skip = []string{"failed registration", "lost reply", "repeated", without}
+	return f
+}
+
+// breaker calls the stock service, and may give the call up without waiting for it. A fallback then does the work.
+func (s *shop) breaker(over func(work) work, cancels bool) work {
+	worked := make(chan struct{}, 1)
+	call := over(func(ctx context.Context, order string) error {
+		defer func() { worked <- struct{}{} }()
+		return take(s.db)(ctx, order)
+	})
+	return func(ctx context.Context, order string) error {
+		ofCall, cancel := context.WithCancel(ctx)
+		answer := make(chan error, 1)
+		go func() { defer cancel(); answer <- call(ofCall, order) }()
+		<-worked
+		select {
+		case err := <-answer:
+			return err
+		case <-time.After(patience):
+		}
+		if cancels {
+			cancel()
+		}
+		err := take(s.db)(ctx, order)
+		select { // a fallback takes its time
+		case <-answer:
+		case <-time.After(patience):
+		}
+		return err
+	}
+}
+
+func TestSlowCalls(t *testing.T) {
+	const (
+		slow     = `slow reply of call [^,\n]*`
+		overlaps = slow + ", which arrives during the next step"
+		twice    = succeeded + tea + "n is 6, want 8"
+	)
+	uncancelled := func(s *shop) work { return s.breaker(s.overGRPC, false) }
+	for name, c := range map[string]struct {
+		cfg           client.Config
+		work          func(*shop) work
+		failures, log string
+	}{
+		"a breaker that cancels": {withPreset, func(s *shop) work { return s.breaker(s.overHTTP, true) },
+			"^$", slow + ": ok, the flow failed"},
+		"a breaker that does not": {withPreset, uncancelled, "^txtest: " + overlaps + twice, slow + ": ok, the flow failed"},
+		"the same without a preset": {client.Config{TM: tm.Config{Checked: true}}, uncancelled,
+			"^$", slow + twice + "(?s).*With client.Config.Preset, this fails"},
+		"a patient caller": {withPreset, func(s *shop) work { return s.overHTTP(take(s.db)) }, "^$", slow + ": ok, the flow succeeded"},
+		"a cancelled call without a check": {client.Config{Preset: 1, Without: client.CheckedCommits},
+			func(s *shop) work { return s.breaker(s.overGRPC, true) }, slow + twice, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openShopWith(t, sqlite, datasource.AT, c.cfg)
+			o := s.atomic(only(s.flow(c.work(s)), "late writes"))
+			assert.Regexp(t, c.failures, o.failures)
+			assert.Regexp(t, c.log, o.log)
+		})
+	}
+}
+
+func TestLateWrites(t *testing.T) {
+	const (
+		lost    = "late writes: a run without faults has lost work"
+		changed = "late writes: the data has changed after the flow returned:\n(  .*\n)*" + tea + "n is 8, want 10"
+	)
+	direct := func(_ *shop, w work) work { return w }
+	inTransaction := func(s *shop) work { return take(s.db) }
+	for name, c := range map[string]struct {
+		cfg           client.Config
+		over          func(*shop, work) work
+		late          func(*shop) work
+		failures, log string
+	}{
+		"of the initiator": {withPreset, direct, inTransaction, lost, ""},
+		"of a handler":     {withPreset, (*shop).overHTTP, inTransaction, lost, ""},
+		"on a plain pool":  {withPreset, direct, func(s *shop) work { return take(s.plain) }, changed, ""},
+		"without a preset": {client.Config{}, direct, inTransaction, "^$", lost},
+		"of nothing":       {withPreset, direct, func(s *shop) work { return statement(s.db, "SELECT 1") }, "^$", "late writes: ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := openShopWith(t, sqlite, datasource.AT, c.cfg)
+			var kept atomic.Pointer[context.Context]
+			keep := func(ctx context.Context, _ string) error {
+				kept.Store(new(context.WithoutCancel(ctx)))
+				return nil
+			}
+			o := &output{TB: t}
+			afterLastRun := func() { _ = c.late(s)(*kept.Load(), "1") }
+			s.coordinator.Atomic(onLog{o, "differ between clean runs", afterLastRun}, only(s.flow(c.over(s, keep)), "slow reply"))
+			assert.Regexp(t, c.failures, o.failures)
+			assert.Regexp(t, c.log, o.log)
+		})
+	}
+}
+
+// onLog calls a function when Atomic logs a text.
+type onLog struct {
+	*output
+	text string
+	call func()
+}
+
+func (o onLog) Logf(format string, args ...any) {
+	o.output.Logf(format, args...)
+	if strings.Contains(format, o.text) {
+		o.call()
+	}
+}
+
+// visiting returns a flow that also sets a modification time in a table of its own.
+func (s *shop) visiting(db execer, then work) txtest.Flow {
+	require.NoError(s.t, exec(s.t.Context(), s.plain, "CREATE TABLE visitor (id INT NOT NULL PRIMARY KEY, updated_at TIMESTAMP NULL)"))
+	f := s.flow(func(ctx context.Context, order string) error {
+		return errors.Join(exec(ctx, db, "UPDATE visitor SET updated_at = CURRENT_TIMESTAMP WHERE id = 1"), then(ctx, order))
+	})
+	reset := f.Reset
+	f.Reset = func(ctx context.Context) error {
+		return errors.Join(reset(ctx), exec(ctx, s.plain, "DELETE FROM visitor", "INSERT INTO visitor VALUES (1, '2020-01-01 00:00:00')"))
+	}
+	f.Skip = append(f.Skip, "failed registration", "repeated")
+	return f
+}
+
+func TestStrayModificationTimes(t *testing.T) {
+	const stray = rolledBack + `  shop.visitor, row \(id=1\): updated_at is`
+	for _, e := range engines {
+		t.Run(e.name, func(t *testing.T) {
+			s := openShopWith(t, e, datasource.AT, withPreset)
+			assert.Regexp(t, stray, s.atomic(s.visiting(s.plain, take(s.db))).failures)
+		})
+	}
+	t.Run("without a preset", func(t *testing.T) {
+		s := openShop(t, sqlite, datasource.AT, true)
+		o := s.atomic(s.visiting(s.plain, take(s.db)))
+		assert.Empty(t, o.failures)
+		assert.Regexp(t, stray, o.log)
+	})
+	t.Run("in the transaction", func(t *testing.T) {
+		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		assert.Empty(t, s.atomic(s.visiting(s.db, take(s.db))).failures)
+	})
+	t.Run("a cancel may have written it", func(t *testing.T) {
+		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		assert.Empty(t, s.atomic(s.visiting(s.plain, s.fenced(freeze, unfreeze))).failures)
+	})
+	t.Run("a trigger may have written it", func(t *testing.T) {
+		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		f := s.visiting(s.plain, take(s.db))
+		require.NoError(t, exec(t.Context(), s.plain, "CREATE TRIGGER touch AFTER DELETE ON visitor BEGIN SELECT 1; END"))
+		assert.Empty(t, s.atomic(f).failures)
+	})
+	t.Run("beside other changes of the row", func(t *testing.T) {
+		s := openShopWith(t, sqlite, datasource.AT, withPreset)
+		o := s.atomic(s.flow(func(ctx context.Context, order string) error {
+			return errors.Join(exec(ctx, s.plain, updateStock("n = n")), take(s.db)(ctx, order))
+		}))
+		assert.Empty(t, o.failures)
+		assert.Regexp(t, "written outside of the transaction.*\n"+tea+"touched is", o.log)
+	})
+}

@@ -1,0 +1,39 @@
+package txtest
+
+import (
+	"context"
+	"slices"
+)
+
+// checkTimes looks at the modification times that an undone run has left. A cancel, a compensation or a trigger explains
+// them. Without those, a rollback restores every column.
+func (k *check) checkTimes() error {
+	k.t.Helper()
+	r := k.undone
+	if r == nil || r.compensated {
+		return nil
+	}
+	left := compare(r.before, r.after, nil)
+	if len(left) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(k.t.Context(), k.Timeout)
+	defer cancel()
+	if found, err := k.hasTriggers(ctx); found || err != nil {
+		return err
+	}
+	work := compare(k.clean.before, k.clean.after, nil)
+	stray := slices.DeleteFunc(slices.Clone(left), func(d difference) bool { return !d.inRowOfOnlyTimes(work) })
+	if len(stray) > 0 {
+		k.report(r, stray)
+		return nil
+	}
+	k.t.Logf("txtest: %v: these times are written outside of the transaction, which is right only if the flow undoes a write of its own:%v", r.fault, left)
+	return nil
+}
+
+// inRowOfOnlyTimes reports whether work changes the row of d, but only its times.
+func (d difference) inRowOfOnlyTimes(work differences) bool {
+	inRow := slices.DeleteFunc(slices.Clone(work), func(w difference) bool { return w.table != d.table || w.row != d.row })
+	return len(inRow) > 0 && !slices.ContainsFunc(inRow, func(w difference) bool { return !w.got.now })
+}
