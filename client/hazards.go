@@ -56,7 +56,9 @@ func (r *reporter) send(ctx context.Context) {
 			takesIt = takesWarnings
 		}
 		if l := r.pool.find(takesIt); l != nil {
-			head := ext.ReportHazard{Kind: h.Kind, Cause: h.Cause, Count: h.Count}.Head()
+			head := ext.ReportHazard{
+				Kind: h.Kind, Cause: h.Cause, Count: h.Count, BusinessKey: h.BusinessKey, Call: h.Call, Table: h.Table, Branch: h.Branch,
+			}.Head()
 			if _, err := l.conn.Call(ctx, &protocol.GlobalLockQuery{XID: h.XID}, head); err == nil {
 				continue
 			}

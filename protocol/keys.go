@@ -6,6 +6,7 @@ package protocol
 const (
 	HeadAddress      = "qiao-address"
 	HeadAgain        = "qiao-again"
+	HeadBranch       = "qiao-branch"
 	HeadBusinessKey  = "qiao-key"
 	HeadBusy         = "qiao-busy"
 	HeadCall         = "qiao-call"
@@ -55,6 +56,7 @@ const (
 	HeadSharing      = "qiao-sharing"
 	HeadStatus       = "qiao-status"
 	HeadStore        = "qiao-store"
+	HeadTable        = "qiao-table"
 	HeadTables       = "qiao-tables"
 	HeadTimeout      = "qiao-timeout"
 	HeadToken        = "qiao-token"

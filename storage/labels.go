@@ -28,6 +28,12 @@ const (
 	LabelTimeout = "timeout"
 	// LabelFailing is when phase two began to fail, in milliseconds since the Unix epoch.
 	LabelFailing = "failing"
+	// LabelRetryOf is the XID of the rolled-back transaction that this one repeats.
+	LabelRetryOf = "retry-of"
+	// LabelOffenders has the ids of the branches that differ from the commit's receipt, each followed by a dot.
+	LabelOffenders = "offenders"
+	// LabelCalls names the initiator's calls that have led to branches, as ext.CallNames.
+	LabelCalls = "calls"
 )
 
 const (

@@ -53,7 +53,7 @@ func (t *Tx) newCheck() *txlabel.Check {
 
 // applyVerdict reports the result of the comparison, and adds it to outcome, the error of an answered commit.
 func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome error) error {
-	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key}
+	found := ext.Hazard{Kind: check.Kind, XID: t.xid, Cause: check.Mismatch, BusinessKey: t.key, Call: check.Call}
 	switch {
 	case check.Mismatch != "" && check.Checked && outcome != nil:
 		found.Kind = check.Kind.WhenRefused()

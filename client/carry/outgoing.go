@@ -148,7 +148,7 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 		o.call.Unverified()
 	case o.required && due:
 		err = fmt.Errorf("%s: %w", o.name, ErrNoReceipt)
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error()})
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardMissingReceipt, XID: o.call.XID, Cause: err.Error(), Call: o.name})
 		inflight.ScopeOf(ctx).Fail(err)
 		o.call.Withdraw()
 	case o.stored:

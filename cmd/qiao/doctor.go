@@ -130,6 +130,7 @@ func (d *doctorFlags) report(out io.Writer, findings []doctor.Finding) error {
 			for _, e := range f.Examples {
 				fmt.Fprintf(out, "        %s %s %s: %s\n", e.At.Format(time.RFC3339),
 					display.Escape(cmp.Or(e.Application, "-")), display.Escape(cmp.Or(e.XID, "-")), display.Escape(e.Cause))
+				printSubject(out, "            ", &e.HazardSubject)
 			}
 			if f.Remedy != "" {
 				fmt.Fprintf(out, "        → %s\n", display.Escape(f.Remedy))

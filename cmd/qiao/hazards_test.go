@@ -7,12 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
+	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/cmd/qiao/internal/doctor"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/internal/hazard"
@@ -148,4 +150,48 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 	})
 	require.Equal(t, 100, h.amount("right"))
 	h.requireHazards(ext.HazardAlreadyUndone, 3)
+}
+
+func TestAHazardNamesItsOrder(t *testing.T) {
+	t.Parallel()
+	h := stockOnSQLite(t)
+	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: true}})
+	require.NoError(t, err)
+	db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: h.driver, DSN: h.dsn})
+	require.NoError(t, err)
+	h.exec("INSERT INTO stock VALUES ('nail', 100)")
+	var attempts []string
+	require.NoError(t, c.TM().Run(t.Context(), tm.Options{BusinessKey: "order-7", Retries: 1}, func(ctx context.Context) error {
+		attempts = append(attempts, xid.FromContext(ctx))
+		service := qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, err := db.ExecContext(r.Context(), "UPDATE stock SET amount = amount - 1 WHERE item = 'nail'")
+			if err != nil || len(attempts) == 1 {
+				w.WriteHeader(http.StatusConflict)
+			}
+		}), qiaohttp.Config{})
+		server := httptest.NewServer(service)
+		defer server.Close()
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, server.URL+"/take", nil)
+		require.NoError(t, err)
+		answer, err := (&qiaohttp.Transport{Base: server.Client().Transport}).RoundTrip(request)
+		require.NoError(t, err)
+		return answer.Body.Close()
+	}))
+	require.Len(t, attempts, 2)
+	eventuallyPrints(t, "(ended)", "tx", "show", attempts[1], "--server", h.server.address)
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardRunningCall, XID: attempts[1], Call: "POST /pay"}) // as by a service that lacks the key
+	require.NoError(t, errors.Join(db.Close(), c.Close(t.Context())))
+
+	const subject = `business key: order-7; service: stock; call: POST \S+/take; table: stock; branch: \d+\n`
+	out := h.run("doctor")
+	require.Regexp(t, `NOTE +hazard refused-commit.*\n.*\n +`+subject, out)
+	require.Regexp(t, `NOTE +hazard running-call.*\n.*\n +business key: order-7; service: stock; call: POST /pay\n`, out)
+	require.Contains(t, h.metricsText(), `qiao_hazard_warnings_total{kind="running-call"} 1`)
+	require.Regexp(t, `retried by +`+attempts[1]+`(?s:.*)`+subject+`(?s:.*)registered .*/take ← OFFENDING`, h.run("tx", "show", attempts[0]))
+	require.Regexp(t, `retry of +`+attempts[0], h.run("tx", "show", attempts[1]))
+
+	out = h.run("tx", "history", "--warning", "damage")
+	require.Regexp(t, attempts[1]+`.*\n +warning running-call`, out)
+	require.NotContains(t, out, attempts[0])
+	h.failsWith("stored-reply", "tx", "history", "--warning", "some")
 }

@@ -132,7 +132,7 @@ func latestFinished(ctx context.Context, c *operator.Client, key string) (operat
 			notOpen, strings.ReplaceAll(describeCoverage(&page.Coverage), "\n", "; "))
 	case len(withoutAbandoned(page.Items)) > 1:
 		fmt.Fprintln(os.Stderr, "Several finished transactions have this key; the latest is shown below.")
-		printHistory(os.Stderr, &page)
+		printHistory(os.Stderr, &page, false)
 		fmt.Fprintln(os.Stderr)
 	}
 	return c.Transaction(ctx, lastBegun(page.Items).XID)
@@ -174,7 +174,7 @@ func (a *apiFlags) listTransactions(ctx context.Context, f operator.Filter, out,
 			out = notes // scripts take every XID in the output of --name for an open transaction's
 		}
 		fmt.Fprint(out, "\nFinished:\n")
-		printHistory(out, all.Finished)
+		printHistory(out, all.Finished, false)
 	}
 	return err
 }

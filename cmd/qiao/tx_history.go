@@ -29,6 +29,7 @@ func newHistoryCommand() *cobra.Command {
 The conditions apply together. See docs/history.md.`,
 		Example: `  qiao tx history --key order-4711
   qiao tx history --failed --service stock-service --since 2h
+  qiao tx history --warning damage --since 7d
   qiao tx history --cause 'sold out' --since 2026-01-31 --until 2026-02-01 --json`,
 	}
 	historyFlags(cmd.Flags(), &f)
@@ -42,7 +43,7 @@ The conditions apply together. See docs/history.md.`,
 		if !a.asJSON && (f.Key != "" || f.Search != "") {
 			mentionOpen(ctx, a.Client, f, cmd.ErrOrStderr())
 		}
-		return a.print(out, page, func(out io.Writer) { printHistory(out, &page) })
+		return a.print(out, page, func(out io.Writer) { printHistory(out, &page, f.Warning != "") })
 	})
 }
 
@@ -85,6 +86,7 @@ func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
 	flags.StringSliceVar(&f.Statuses, "status", nil, "only those with one of these `outcomes`: Committed, Rollbacked, TimeoutRollbacked")
 	flags.BoolVar(&f.Failed, "failed", false, "only those that were not committed")
 	flags.StringVar(&f.Cause, "cause", "", "only those with this `text` in the cause of their rollback")
+	flags.StringVar(&f.Warning, "warning", "", "only those with a hazard of this `kind`, such as orphan-branch; any for all kinds, damage for all but harmless refusals")
 	flags.Func("since", "only those that ended at this `time` or later: "+timeForms, timeSetter(&f.Since))
 	flags.Func("until", "only those that ended before this `time`", timeSetter(&f.Until))
 	flags.Func("began-before", "only those that began before this `time`", timeSetter(&f.BeganBefore))

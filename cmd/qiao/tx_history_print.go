@@ -12,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
-func printHistory(out io.Writer, page *operator.History) {
+func printHistory(out io.Writer, page *operator.History, withWarnings bool) {
 	var table strings.Builder
 	columns := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
 	if len(page.Items) > 0 {
@@ -28,8 +28,8 @@ func printHistory(out io.Writer, page *operator.History) {
 	_ = columns.Flush() // a strings.Builder takes everything
 	i := -1
 	for row := range strings.Lines(table.String()) {
-		if fmt.Fprint(out, row); i >= 0 && page.Items[i].Cause != "" {
-			fmt.Fprintf(out, "    %s\n", display.Escape(clip.EllipsisRunes(page.Items[i].Cause, 400)))
+		if fmt.Fprint(out, row); i >= 0 {
+			printCauses(out, &page.Items[i], withWarnings)
 		}
 		i++
 	}
@@ -37,6 +37,19 @@ func printHistory(out io.Writer, page *operator.History) {
 		fmt.Fprintf(out, "there are more: qiao tx history with the same conditions and --cursor '%s'\n", display.Escape(page.Next))
 	}
 	fmt.Fprintln(out, describeCoverage(&page.Coverage))
+}
+
+// printCauses writes the lines below a row.
+func printCauses(out io.Writer, f *operator.Finished, withWarnings bool) {
+	const width = 400
+	if f.Cause != "" {
+		fmt.Fprintf(out, "    %s\n", display.Escape(clip.EllipsisRunes(f.Cause, width)))
+	}
+	if withWarnings && f.Timeline != nil {
+		for _, h := range f.Timeline.Hazards {
+			fmt.Fprintf(out, "    warning %s: %s\n", display.Escape(h.Kind), display.Escape(clip.EllipsisRunes(h.Cause, width)))
+		}
+	}
 }
 
 func describeCoverage(c *operator.Coverage) string {

@@ -78,6 +78,9 @@ func printDetails(out io.Writer, d *operator.Details) {
 	if d.Cause != "" {
 		fmt.Fprintf(out, "cause\t%s\n", visibleLines(d.Cause, "\n\t"))
 	}
+	if d.RetryOf != "" {
+		fmt.Fprintf(out, "retry of\t%s\n", display.Escape(d.RetryOf))
+	}
 	if d.Phase == operator.Ended {
 		printFinished(out, d)
 		printRecords(out, d.Audit)
@@ -104,6 +107,9 @@ func printDetails(out io.Writer, d *operator.Details) {
 	}
 	if d.Reason != "" {
 		fmt.Fprintf(out, "reason\t%s\n", visibleLines(d.Reason, "\n\t"))
+	}
+	if d.Progress != nil { // which older servers lack
+		printProgress(out, d.Progress)
 	}
 	for _, saga := range d.Sagas {
 		fmt.Fprintf(out, "saga\t%s: %s\n", display.Escape(saga.Machine), display.Escape(strings.Join(statesBegun(saga.States), ", ")))
@@ -160,6 +166,12 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 		connected = "connected"
 	}
 	fmt.Fprintf(out, "  service\t%s; %s\n", display.OrDash(service), connected)
+	if b.Call != "" {
+		fmt.Fprintf(out, "  call\t%s\n", display.Escape(b.Call))
+	}
+	if b.Offending {
+		fmt.Fprintf(out, "\t%s\n", offendingNote)
+	}
 	if b.Argument != "" {
 		fmt.Fprintf(out, "  argument\t%s\n", display.Escape(b.Argument))
 	}

@@ -16,9 +16,7 @@ func printTimeline(out io.Writer, d *operator.Details) {
 		fmt.Fprint(out, "timeline\tnone was kept: see docs/history.md\n")
 		return
 	}
-	for _, h := range t.Hazards {
-		fmt.Fprintf(out, "warning\t%s at %s: %s\n\t%s\n", display.Escape(h.Kind), localTime(h.At), display.Escape(h.Cause), display.Escape(h.Remedy))
-	}
+	printWarnings(out, t)
 	if fmt.Fprintln(out); len(t.Events) > 0 {
 		fmt.Fprintln(out, "TIME\tEVENT\tATTEMPTS\tSERVICE\tBRANCH OR STEP")
 	}
@@ -48,6 +46,12 @@ func printEvent(out io.Writer, e *operator.Event) {
 	}
 	if len(e.Tables) > 0 {
 		what += " (" + strings.Join(e.Tables, ", ") + ")"
+	}
+	if e.Call != "" {
+		what += " behind the call " + e.Call
+	}
+	if e.Offending {
+		what += " ← " + offendingNote
 	}
 	if e.Compensation != "" {
 		what += " by " + e.Compensation

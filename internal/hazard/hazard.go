@@ -68,9 +68,13 @@ func Log(ctx context.Context, h ext.Hazard) { logTo(ctx, clientsFor(ctx, h.XID),
 
 // Clip bounds the texts of h, which may come from a stranger's request.
 func Clip(h ext.Hazard) ext.Hazard {
-	const maxXID, maxCause = 300, 1000
+	const maxXID, maxKey, maxCause, maxName = 300, 300, 1000, 200
 	h.XID = clip.Ellipsis(h.XID, maxXID)
 	h.Cause = clip.Ellipsis(h.Cause, maxCause)
+	h.BusinessKey = clip.Ellipsis(h.BusinessKey, maxKey)
+	h.Service = clip.Ellipsis(h.Service, maxName)
+	h.Call = ext.ShortCallName(h.Call)
+	h.Table = clip.Ellipsis(h.Table, maxName)
 	return h
 }
 

@@ -40,11 +40,13 @@ func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Cou
 		case ext.HazardUndecided:
 			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
-		if h.BusinessKey != "" {
-			attrs = append([]any{"business_key", h.BusinessKey}, attrs...)
+		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.Remedy(), "count", n}, attrs...)
+		for _, fact := range [][2]string{{"business_key", h.BusinessKey}, {"service", h.Service}, {"call", h.Call}, {"table", h.Table}} {
+			if fact[1] != "" {
+				line = append(line, fact[0], fact[1])
+			}
 		}
-		to.WarnContext(ctx, message,
-			append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.Remedy(), "count", n}, attrs...)...)
+		to.WarnContext(ctx, message, line...)
 	}
 }
 

@@ -15,6 +15,8 @@ type finding struct {
 	cause string
 	// remedy is that of the error, and is empty if the finding is only reported.
 	remedy string
+	// call names the call in question, if there is one.
+	call string
 }
 
 // End waits for the scope's tasks, and returns its final receipt. After an error, the reply or the commit must fail.
@@ -32,7 +34,7 @@ func (s *Scope) End(ctx context.Context) (ext.Receipt, error) {
 		return receipt, err
 	}
 	for _, f := range findings {
-		hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.call.XID, Cause: f.cause, BusinessKey: s.businessKey})
+		hazard.Report(ctx, ext.Hazard{Kind: f.kind, XID: s.call.XID, Cause: f.cause, BusinessKey: s.businessKey, Call: f.call})
 		if f.remedy != "" {
 			return receipt, fmt.Errorf("%s: %s", f.cause, f.remedy)
 		}
@@ -53,17 +55,17 @@ func (s *Scope) findings() (all []finding) {
 	if op := s.running(call); op != nil {
 		cause := "the call " + op.what + stillRunning
 		if s.safeguards.Has(preset.FinishedCalls) {
-			all = append(all, finding{ext.HazardRefused, cause, "wait for it, cancel its context, or start it with tm.Go"})
+			all = append(all, finding{ext.HazardRefused, cause, "wait for it, cancel its context, or start it with tm.Go", op.what})
 		} else if s.call.Checked {
-			all = append(all, finding{kind: ext.HazardRunningCall, cause: cause})
+			all = append(all, finding{kind: ext.HazardRunningCall, cause: cause, call: op.what})
 		}
 	}
 	if c := s.storedReply(); c != nil {
 		cause := "in a retry, the call " + c.request.name + " has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back"
 		if s.safeguards.Has(preset.FreshReplies) {
-			all = append(all, finding{ext.HazardRefused, cause, "let that service keep its idempotency records in its database, or give each attempt a new key"})
+			all = append(all, finding{ext.HazardRefused, cause, "let that service keep its idempotency records in its database, or give each attempt a new key", c.request.name})
 		} else {
-			all = append(all, finding{kind: ext.HazardStoredReply, cause: cause})
+			all = append(all, finding{kind: ext.HazardStoredReply, cause: cause, call: c.request.name})
 		}
 	}
 	return all

@@ -12,8 +12,18 @@ type Hazard struct {
 	XID string
 	// Cause says what was seen.
 	Cause string
-	// BusinessKey is that of the transaction, where it is known.
+
+	// The other fields are set where they are known.
+
+	// BusinessKey is that of the transaction.
 	BusinessKey string
+	// Service has done the work in question, or has seen the hazard.
+	Service string
+	// Call names the call that has led to it.
+	Call string
+	// Table has commas between several names.
+	Table  string
+	Branch int64
 }
 
 // HazardKind is a hazard's name in logs and metrics.
@@ -73,6 +83,9 @@ func (k HazardKind) WhenRefused() HazardKind {
 func (k HazardKind) Advisory() bool {
 	return k == HazardRefused || k == HazardEarlyReply || k.Warning()
 }
+
+// Harmless reports whether hazards of this kind certainly leave nothing to repair.
+func (k HazardKind) Harmless() bool { return k == HazardRefused }
 
 // Warning reports whether hazards of this kind are advisory and fire no alert either. They have a metric of their own,
 // because deployed copies of the alert QiaoHazard fire for every kind that they do not know.

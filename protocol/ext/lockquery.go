@@ -195,17 +195,30 @@ type ReportHazard struct {
 	Cause string `head:"qiao-cause"`
 	// How many hazards of the kind this example stands for. The default is 1.
 	Count int `head:"qiao-count"`
+	// The transaction's business key, if the sender knows it.
+	BusinessKey string `head:"qiao-key"`
+	// The name of the call in question, if there is one.
+	Call string `head:"qiao-call"`
+	// The table in question, if there is one.
+	Table string `head:"qiao-table"`
+	// The id of the branch in question, in 64 bits, if there is one.
+	Branch int64 `head:"qiao-branch"`
 }
 
 // Head encodes e.
 func (e ReportHazard) Head() Head {
-	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(min(int64(e.Count), math.MaxInt32), e.Count > 1))
+	return put(nil, protocol.HeadHazard, string(e.Kind), protocol.HeadCause, e.Cause, protocol.HeadCount, number(min(int64(e.Count), math.MaxInt32), e.Count > 1),
+		protocol.HeadBusinessKey, e.BusinessKey, protocol.HeadCall, e.Call, protocol.HeadTable, e.Table, protocol.HeadBranch, number(e.Branch, e.Branch != 0))
 }
 
 // ParseReportHazard decodes h.
 func ParseReportHazard(h Head) ReportHazard {
 	n, _ := parseNumber(h[protocol.HeadCount], 32)
-	return ReportHazard{HazardKind(h[protocol.HeadHazard]), h[protocol.HeadCause], max(int(n), 1)}
+	branch, _ := parseNumber(h[protocol.HeadBranch], 64)
+	return ReportHazard{
+		Kind: HazardKind(h[protocol.HeadHazard]), Cause: h[protocol.HeadCause], Count: max(int(n), 1),
+		BusinessKey: h[protocol.HeadBusinessKey], Call: h[protocol.HeadCall], Table: h[protocol.HeadTable], Branch: branch,
+	}
 }
 
 // GoneAfter is the length of the lease that a KeepAlive grants.

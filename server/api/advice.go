@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -40,8 +41,9 @@ func (s *Server) advise(ctx context.Context, q *request, state *storage.State, d
 const maxArguments = 256 << 10
 
 func addArguments(state *storage.State, d *operator.Details) {
+	branches := slices.Collect(branchesOf(state))
 	for i, size := 0, 0; i < len(d.Parts) && size < maxArguments; i++ {
-		d.Parts[i].Argument = advice.Argument(&state.Branches[i])
+		d.Parts[i].Argument = advice.Argument(branches[i])
 		size += len(d.Parts[i].Argument)
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/server/history"
@@ -29,6 +31,7 @@ func historyRoute() route {
 			{"status", text, "outcomes by their names, with commas between"},
 			{"failed", yesNo, "true: only those that were not committed"},
 			{"cause", text, "a part of the cause of its rollback, in any letter case"},
+			{"warning", text, "only those with a hazard of this kind; any for all kinds, damage for all but harmless refusals"},
 			{"since", text, "it ended at or after this time, in RFC 3339"},
 			{"until", text, "it ended before this time, in RFC 3339"},
 			{"beganBefore", text, "it began before this time, in RFC 3339"},
@@ -46,7 +49,10 @@ func (s *Server) history(ctx context.Context, q *request) (any, error) {
 	f := operator.HistoryFilter{
 		XID: common.x, Key: common.key, Name: common.name, Search: common.search, Application: common.application,
 		Group: common.group, Service: q.text("service"), Cause: q.text("cause"), Failed: q.yes("failed"), Cursor: q.text("cursor"),
-		Resource: q.text("resource"),
+		Resource: q.text("resource"), Warning: q.text("warning"),
+	}
+	if known := history.WarningFilters(); f.Warning != "" && !slices.Contains(known, f.Warning) {
+		return nil, bad("give one of "+strings.Join(known, ", "), fmt.Sprintf("warning=%.80q is not valid", f.Warning))
 	}
 	for _, status := range common.statuses {
 		f.Statuses = append(f.Statuses, status.String())
@@ -99,7 +105,7 @@ func (s *Server) searchHistory(ctx context.Context, q *request, f operator.Histo
 // suffices reports whether other nodes have nothing to add to this node's page.
 func (s *Server) suffices(f *operator.HistoryFilter, own *operator.History) bool {
 	switch {
-	case s.cfg.Cluster != nil && time.Since(time.Unix(s.historyTimedOut.Load(), 0)) > time.Minute:
+	case s.cfg.Cluster != nil && (f.Warning != "" || time.Since(time.Unix(s.historyTimedOut.Load(), 0)) > time.Minute):
 		return false // a hazard is only in the copy of the node that learned of it
 	case f.XID != "":
 		return len(own.Items) > 0

@@ -27,10 +27,7 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 		Begun: counts.Begun, Committed: counts.Committed, RolledBack: counts.RolledBack, TimedOut: counts.TimedOut, Conflicts: counts.LockConflicts,
 		BeginTimes:  timesOf(counts.BeginTimes),
 		ForOperator: len(trouble.Parked), Retrying: len(trouble.Retrying), Blocking: len(s.blocking(ctx, &trouble)), TimeOuts: timeOuts(&trouble.Late), Nodes: s.nodes(), Away: append([]operator.Away{}, trouble.Away...),
-		HotRows: trouble.HotRows, Warnings: []operator.Warning{},
-	}
-	if s.cfg.Hazards != nil {
-		o.Hazards = s.cfg.Hazards.Recent()
+		HotRows: trouble.HotRows, Warnings: []operator.Warning{}, Hazards: s.recentHazards(),
 	}
 	if s.cfg.Notices != nil {
 		o.Notices = s.cfg.Notices()
@@ -72,6 +69,7 @@ func (s *Server) overview(ctx context.Context, q *request) (any, error) {
 	}
 	if !q.node { // else it is about all nodes together, as those that share a store time out transactions for each other
 		o.Warnings = append(o.Warnings, manyTimeOuts(&o.TimeOuts)...)
+		s.addBusinessKeys(ctx, o.Hazards)
 	}
 	return o, nil
 }

@@ -86,6 +86,7 @@ type Server struct {
 	mux        *http.ServeMux
 	colleagues *peerClient
 	tally      cachedCounts
+	keys       keyCache
 	// historyTimedOut is when a node last failed to answer a search in time, in Unix seconds.
 	historyTimedOut atomic.Int64
 }

@@ -199,11 +199,18 @@ func describeProgress(state *storage.State) string {
 	if late := ago(state.Global.Deadline()); late >= 0 {
 		end = "has been over for " + late.String()
 	}
-	if len(state.Branches) == 0 {
+	b := lastBranch(state)
+	if b == nil {
 		return "it is not decided, has no branch yet, and its time " + end
 	}
-	b := &state.Branches[len(state.Branches)-1]
 	return fmt.Sprintf("it is not decided, and its time %s; the latest branch was registered %s ago, for %s", end, ago(b.RegisteredAt), protocol.HideCredentials(b.ResourceID))
+}
+
+func lastBranch(state *storage.State) (last *storage.Branch) {
+	for b := range branchesOf(state) {
+		last = b
+	}
+	return last
 }
 
 // timeOuts are the transactions that this node has found not to be decided in time.
@@ -213,8 +220,8 @@ func timeOuts(late *coordinator.Late) operator.TimeOuts {
 		return t
 	}
 	far := "before its first branch"
-	if n := len(late.Last.Branches); n > 0 {
-		far = "after its branch for " + protocol.HideCredentials(late.Last.Branches[n-1].ResourceID)
+	if b := lastBranch(&late.Last); b != nil {
+		far = "after its branch for " + protocol.HideCredentials(b.ResourceID)
 	}
 	t.Last = fmt.Sprintf("%s of %s, %s (%s)", cmp.Or(late.Last.Global.Name, "one without a name"), late.Last.Global.ApplicationID, far, late.Last.XID)
 	return t

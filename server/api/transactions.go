@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/coordinator"
+	"github.com/qiao-tx/qiao/server/history"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/txn"
 	"github.com/qiao-tx/qiao/storage"
@@ -245,17 +247,30 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	t := operator.Transaction{
 		XID: state.XID, Status: txn.Status(state).String(), Phase: phaseOf(state), Application: g.ApplicationID, Group: g.Group, Name: g.Name,
 		Began: moment(g.BeganAt), Deadline: moment(g.Deadline()), Attempts: txn.Attempts(state), Stopped: txn.IsStopped(state),
-		Reason: redact(reasonOf(state), state), Branches: len(state.Branches),
+		Reason: redact(reasonOf(state), state), RetryOf: g.Labels.Get(storage.LabelRetryOf),
 		Key: g.BusinessKey(), Cause: redact(g.RollbackCause(), state), FailingSince: moment(txn.FailingSince(state)),
 	}
 	if txn.InPhaseTwo(g.Status) && g.DueAt > 0 {
 		due := moment(g.DueAt)
 		t.Next = &due
 	}
-	for i := range state.Branches {
-		t.Locks += countRows(&state.Branches[i])
+	for b := range branchesOf(state) {
+		t.Branches++
+		t.Locks += countRows(b)
 	}
 	return t
+}
+
+// branchesOf yields the branches that operators see. A revocation is only stored as one.
+func branchesOf(state *storage.State) iter.Seq[*storage.Branch] {
+	return func(yield func(*storage.Branch) bool) {
+		for i := range state.Branches {
+			b := &state.Branches[i]
+			if _, revokes := txn.RevocationOf(b); !revokes && !yield(b) {
+				return
+			}
+		}
+	}
 }
 
 func phaseOf(state *storage.State) operator.Phase {
@@ -333,9 +348,10 @@ func (s *Server) transaction(ctx context.Context, q *request) (any, error) {
 	}
 	d.Differences = coordinator.Differences(&state)
 	problems := txn.Problems(&state)
-	for i := range state.Branches {
-		d.Parts = append(d.Parts, s.branch(&state, &state.Branches[i], problems))
+	for b := range branchesOf(&state) {
+		d.Parts = append(d.Parts, s.branch(&state, b, problems))
 	}
+	d.Progress = history.Progress(ctx, s.cfg.History, &state, s.recentHazards())
 	s.advise(ctx, q, &state, &d)
 	return d, nil
 }
@@ -364,6 +380,7 @@ func (s *Server) branch(state *storage.State, b *storage.Branch, problems []txn.
 		ID: b.ID, Type: b.Type.String(), Status: b.Status.String(), Resource: protocol.HideCredentials(b.ResourceID), Client: b.ClientID,
 		Service: b.Service(), Registered: moment(b.RegisteredAt), Connected: s.connected(state, b), Locks: []string{},
 		Gone: b.ClientID != "" && !protocol.IsHTTPClient(b.ClientID) && !s.cfg.Peers.Has(b.ClientID),
+		Call: txn.CallOf(state.Global.Labels, b), Offending: txn.Offends(state.Global.Labels, b),
 	}
 	for _, p := range problems {
 		if p.Branch == b.ID {

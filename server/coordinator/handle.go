@@ -146,6 +146,11 @@ func (c *Coordinator) begin(from Caller, m *protocol.GlobalBegin, more ext.Begin
 	if long.Valid {
 		labels = labels.With(storage.LabelTimeout, strconv.FormatInt(long.N, 10))
 	}
+	if more.RetryOf != "" {
+		if _, _, err := xid.Parse(more.RetryOf); err == nil {
+			labels = labels.With(storage.LabelRetryOf, more.RetryOf)
+		}
+	}
 	b := &beginRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), checked: more.Checked, long: long, asked: c.cfg.Clock(), reply: reply, event: txn.Begin{
 		XID: xid.New(c.cfg.Address, id), ID: id, ApplicationID: from.ApplicationID, Group: from.Group,
 		Name: m.Name, TimeoutMillis: m.TimeoutMillis, Labels: labels.With(storage.LabelKey, key),

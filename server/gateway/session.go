@@ -117,7 +117,10 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 			return s.server.handle(from, m, head, reply)
 		case op == ext.OpReportHazard && s.server.cfg.Hazards != nil: // it needs neither a leader nor the store
 			r := ext.ParseReportHazard(head)
-			s.server.cfg.Hazards.Add(id.ApplicationID, ext.Hazard{Kind: r.Kind, XID: query.XID, Cause: r.Cause}, r.Count)
+			s.server.cfg.Hazards.Add(id.ApplicationID, ext.Hazard{
+				Kind: r.Kind, XID: query.XID, Cause: r.Cause,
+				BusinessKey: r.BusinessKey, Service: id.ApplicationID, Call: r.Call, Table: r.Table, Branch: r.Branch,
+			}, r.Count)
 			reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK()}, nil)
 			return true
 		}

@@ -62,7 +62,10 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	r.totals[h.Kind] += uint64(count)
 	r.recent = Merge(r.recent, operator.Hazards{
 		Kind: string(h.Kind), Count: uint64(count), Since: now, Remedy: h.Kind.Remedy(),
-		Examples: []operator.Hazard{{At: now, Application: application, XID: h.XID, Cause: h.Cause}},
+		Examples: []operator.Hazard{{
+			At: now, Application: application, XID: h.XID, Cause: h.Cause,
+			HazardSubject: operator.HazardSubject{Key: h.BusinessKey, Service: h.Service, Call: h.Call, Table: h.Table, Branch: h.Branch},
+		}},
 	})
 }
 
@@ -95,7 +98,7 @@ func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards 
 	for _, h := range more {
 		i, found := slices.BinarySearchFunc(all, h.Kind, func(h operator.Hazards, kind string) int { return cmp.Compare(h.Kind, kind) })
 		if !found {
-			all = slices.Insert(all, i, operator.Hazards{Kind: h.Kind, Since: h.Since, Remedy: h.Remedy})
+			all = slices.Insert(all, i, operator.Hazards{Kind: h.Kind, Since: h.Since, Harmless: ext.HazardKind(h.Kind).Harmless(), Remedy: h.Remedy})
 		}
 		sum := &all[i]
 		sum.Count, sum.Active = sum.Count+h.Count, sum.Active || h.Active

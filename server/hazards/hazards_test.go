@@ -50,6 +50,13 @@ func TestClientsCannotGrowTheRecord(t *testing.T) {
 	require.Less(t, len(fmt.Sprint(r.Recent())), 10_000)
 }
 
+func TestWhatAHazardConcernsIsBounded(t *testing.T) {
+	r := New(slog.New(slog.DiscardHandler), time.Now)
+	long := strings.Repeat("桥", 10_000)
+	r.Add("shop", ext.Hazard{Kind: ext.HazardRefused, BusinessKey: long, Service: long, Call: long, Table: long}, 1)
+	require.Less(t, len(fmt.Sprint(r.Recent()[0].Examples)), 1000)
+}
+
 func TestARefusalOrASuspicionIsNoProblem(t *testing.T) {
 	for kind, active := range map[ext.HazardKind]bool{
 		ext.HazardOrphan: true, ext.HazardLostBranch.WhenRefused(): true, ext.HazardOrphan.WhenRefused(): false, ext.HazardEarlyReply: false,

@@ -8,6 +8,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage/archive"
 )
 
@@ -73,15 +74,22 @@ func (c *chunk) added(count, first, last int64) {
 func (c *chunk) block() archive.Block {
 	terms := make([]archive.Term, 0, 2*c.count+16)
 	var recent [256]archive.Term
-	add := func(text string) {
-		if t := archive.TermOf(text); recent[byte(t)] != t {
+	addTerm := func(t archive.Term) {
+		if recent[byte(t)] != t {
 			recent[byte(t)], terms = t, append(terms, t)
 		}
 	}
+	add := func(text string) { addTerm(archive.TermOf(text)) }
 	eachRecord(c.raw, func(r *record) {
 		add(r.xid)
 		if r.isFragment() {
+			if _, ok := r.hasHazard(operator.AnyWarning); ok {
+				addTerm(hazardTerm)
+			}
 			return
+		}
+		if r.isLong() {
+			addTerm(longTerm)
 		}
 		add(r.key())
 		add(r.name)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/storage"
 )
 
 // A fragment is a part of one transaction's timeline. It is stored as a record without an end time, which the searches
@@ -36,6 +37,17 @@ const (
 	kindOmitted   operator.EventKind = "omitted"
 	kindMaxRounds operator.EventKind = "max rounds"
 	kindHazard    operator.EventKind = "hazard"
+	// kindRetried has the XID of the retry as its subject. Earlier releases show it as an event.
+	kindRetried operator.EventKind = "retried as"
+)
+
+// Names of the labels in entry.extra. They are stored, so they must not change.
+const (
+	extraCall      = "call"
+	extraOffending = "offending"
+	extraService   = "service"
+	// extraBranch is that of a hazard. From entry.branch, earlier releases would infer a branch without an end.
+	extraBranch = "branch"
 )
 
 // entry is a stored event. It describes its branch in full, because the other fragments may be lost.
@@ -53,14 +65,18 @@ type entry struct {
 	// subject is the branch's resource, the kind of a hazard, or an operator's action.
 	subject string
 	// tables has semicolons between the names.
-	tables, compensation, detail string
+	tables, detail string
+	// extra is the compensation of a step that starts. Other entries have storage.Labels here, which earlier releases ignore.
+	extra string
 }
+
+func (e *entry) label(name string) string { return storage.ParseLabels(e.extra).Get(name) }
 
 func (e *entry) appendTo(dst []byte) []byte {
 	for _, n := range [...]int64{e.at, e.branch, e.revision, e.count, int64(e.mode), int64(e.status)} {
 		dst = binary.AppendVarint(dst, n)
 	}
-	return appendTexts(dst, string(e.kind), e.service, e.subject, e.tables, e.compensation, e.detail)
+	return appendTexts(dst, string(e.kind), e.service, e.subject, e.tables, e.extra, e.detail)
 }
 
 // appendEntries decodes a fragment, as far as it is valid.
@@ -69,7 +85,7 @@ func appendEntries(entries []entry, encoded string) []entry {
 		e := entry{
 			at: in.number(), branch: in.number(), revision: in.number(), count: in.number(),
 			mode: protocol.BranchType(in.number()), status: protocol.BranchStatus(in.number()), kind: operator.EventKind(in.text()),
-			service: in.text(), subject: in.text(), tables: in.text(), compensation: in.text(), detail: in.text(),
+			service: in.text(), subject: in.text(), tables: in.text(), extra: in.text(), detail: in.text(),
 		}
 		if in.valid {
 			entries = append(entries, e)

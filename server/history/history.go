@@ -135,6 +135,7 @@ func (h *History) Finished(before *storage.State, b *storage.Batch) {
 		return
 	}
 	h.recordActions(b.Notes)
+	h.recordRetry(before, b)
 	class, limit := r.class(), h.maxQueue
 	if class == committed {
 		limit -= limit / 4 // the rest is for failures

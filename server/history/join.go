@@ -2,6 +2,7 @@ package history
 
 import (
 	"context"
+	"iter"
 	"math"
 	"strings"
 	"time"
@@ -25,12 +26,25 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 	if len(s.page.Items) == 0 {
 		return
 	}
-	entries, sizes := map[string][]entry{}, map[string]int{}
+	entries, complete := h.join(ctx, s.page.Items, s.attached)
 	for i := range s.page.Items {
-		xid := s.page.Items[i].XID
-		entries[xid] = appendEntries(nil, s.attached[xid])
+		if f := &s.page.Items[i]; len(entries[f.XID]) > 0 {
+			f.Timeline = assemble(entries[f.XID], f.Uncertain)
+			f.Timeline.Incomplete = f.Timeline.Incomplete || !complete(f.XID)
+			setKey(f.Timeline, f.Key)
+		}
 	}
-	complete := s.eachLoose(ctx, h, func(r *record) {
+	s.order.boundEvents(&s.page)
+}
+
+// join returns the entries of transactions by XID: the attached ones, and those of their loose fragments.
+func (h *History) join(ctx context.Context, items []operator.Finished, attached map[string]string) (_ map[string][]entry, complete func(xid string) bool) {
+	entries, sizes := map[string][]entry{}, map[string]int{}
+	for i := range items {
+		xid := items[i].XID
+		entries[xid] = appendEntries(nil, attached[xid])
+	}
+	readAll := h.eachLoose(ctx, items, func(r *record) {
 		if known, wanted := entries[r.xid]; wanted {
 			xid := strings.Clone(r.xid) // or the maps would keep the whole block
 			if sizes[xid] += len(r.name); sizes[xid] <= maxJoined {
@@ -38,46 +52,78 @@ func (s *search) addTimelines(ctx context.Context, h *History) {
 			}
 		}
 	})
-	for i := range s.page.Items {
-		if f := &s.page.Items[i]; len(entries[f.XID]) > 0 {
-			f.Timeline = assemble(entries[f.XID], f.Uncertain)
-			f.Timeline.Incomplete = f.Timeline.Incomplete || !complete || sizes[f.XID] > maxJoined
-		}
-	}
-	s.order.boundEvents(&s.page)
+	return entries, func(xid string) bool { return readAll && sizes[xid] <= maxJoined }
 }
 
-// eachLoose calls f with the loose fragments that may belong to the page, and reports whether it has read them all.
-func (s *search) eachLoose(ctx context.Context, h *History, f func(*record)) (complete bool) {
-	items, from, deadline := s.page.Items, int64(math.MaxInt64), time.Now().Add(joinTime)
-	until := int64(0)
+// eachLoose calls f with the loose fragments that may belong to the items, and reports whether it has read them all.
+func (h *History) eachLoose(ctx context.Context, items []operator.Finished, f func(*record)) (complete bool) {
+	deadline := time.Now().Add(joinTime)
+	from, until := int64(math.MaxInt64), int64(0)
 	for i := range items {
 		from = min(from, items[i].Began.UnixMilli()-maxSkew)
 		until = max(until, items[i].Ended.UnixMilli()+maxLate)
 	}
-	r := archive.Range{Before: idAt(until + blockSpan + 1), Until: until, Limit: listLimit}
+	var term archive.Term
 	if len(items) == 1 {
-		r.Term = archive.TermOf(items[0].XID)
+		term = archive.TermOf(items[0].XID)
 	}
-	for complete = true; ; {
-		list, err := h.list(ctx, r)
-		for i := range list {
-			b := &list[i]
-			switch r.Before = b.ID; {
-			case lastOf(b) < from:
-				return complete
-			case b.Class != loose || !b.Filter.MayHave(r.Term) || !overlaps(b, items):
-			case time.Now().After(deadline):
-				return false
-			default:
-				data, err := h.read(ctx, b)
-				complete = err == nil && (data == nil || unpack(data, f)) && complete
+	complete = true
+	for b, err := range h.looseBlocks(until, term).downTo(ctx, from) {
+		switch {
+		case err != nil:
+			return false
+		case !overlaps(b, items):
+		case time.Now().After(deadline):
+			return false
+		default:
+			data, err := h.read(ctx, b)
+			complete = err == nil && (data == nil || unpack(data, f)) && complete
+		}
+	}
+	return complete
+}
+
+// looseScan lists the blocks of loose fragments, the latest first.
+type looseScan struct {
+	h    *History
+	next archive.Range
+	// listed are the blocks of any class that precede next.
+	listed    []archive.Block
+	exhausted bool
+}
+
+// looseBlocks begins a scan of those that may have fragments up to a time, and the term unless that is 0.
+func (h *History) looseBlocks(until int64, term archive.Term) *looseScan {
+	return &looseScan{h: h, next: archive.Range{Before: idAt(until + blockSpan + 1), Until: until, Limit: listLimit, Term: term}}
+}
+
+// downTo yields the further blocks that reach up to a time, or an error.
+func (s *looseScan) downTo(ctx context.Context, from int64) iter.Seq2[*archive.Block, error] {
+	return func(yield func(*archive.Block, error) bool) {
+		for {
+			if err := s.fill(ctx); err != nil {
+				yield(nil, err)
+				return
+			}
+			if len(s.listed) == 0 || lastOf(&s.listed[0]) < from {
+				return
+			}
+			b := &s.listed[0]
+			s.listed = s.listed[1:]
+			s.next.Before = b.ID
+			if b.Class == loose && b.Filter.MayHave(s.next.Term) && !yield(b, nil) {
+				return
 			}
 		}
-		if err != nil || len(list) < r.Limit {
-			return complete && err == nil
-		}
 	}
+}
+
+func (s *looseScan) fill(ctx context.Context) (err error) {
+	if len(s.listed) == 0 && !s.exhausted {
+		s.listed, err = s.h.list(ctx, s.next)
+		s.exhausted = len(s.listed) < s.next.Limit
+	}
+	return err
 }
 
 // overlaps reports whether a block is from the time of one of the transactions, which may be weeks apart.

@@ -3,6 +3,7 @@ package history
 import (
 	"cmp"
 	"encoding/json"
+	"strconv"
 	"sync"
 	"time"
 
@@ -31,12 +32,14 @@ func newTrace(before *storage.State, b *storage.Batch) *trace {
 func (t *trace) release() {
 	clear(t.marks)
 	t.marks = t.marks[:0]
+	t.labels = ""
 	spareTraces.Put(t)
 }
 
 // Progressed implements storage.ProgressObserver.
 func (h *History) Progressed(before *storage.State, b *storage.Batch) {
 	h.recordActions(b.Notes)
+	h.recordRetry(before, b)
 	if !eventful(before, b) {
 		return
 	}
@@ -126,14 +129,29 @@ func (h *History) recordActions(notes []storage.Note) {
 	}
 }
 
+// recordRetry links an earlier attempt to the transaction that b begins, if that is a retry.
+func (h *History) recordRetry(before *storage.State, b *storage.Batch) {
+	if before.Exists() || b.Global == nil {
+		return
+	}
+	if earlier := b.Global.Labels.Get(storage.LabelRetryOf); earlier != "" {
+		e := entry{kind: kindRetried, at: b.Global.BeganAt, subject: b.XID}
+		h.queueFragment(fragment(earlier, []entry{e}), e.at, h.maxQueue/2)
+	}
+}
+
 // Hazard adds a hazard to the timeline of its transaction, which may have ended. It does not block.
 func (h *History) Hazard(application string, found ext.Hazard) {
 	if found.XID == "" {
 		return
 	}
+	extra := storage.Labels("").With(extraService, found.Service).With(extraCall, found.Call)
+	if found.Branch != 0 {
+		extra = extra.With(extraBranch, strconv.FormatInt(found.Branch, 10))
+	}
 	e := entry{
 		kind: kindHazard, at: time.Now().UnixMilli(), service: protocol.Truncate(application, maxName),
-		subject: string(found.Kind), detail: protocol.Truncate(found.Cause, maxDetail),
+		subject: string(found.Kind), tables: found.Table, extra: string(extra), detail: protocol.Truncate(found.Cause, maxDetail),
 	}
 	h.queueFragment(fragment(found.XID, []entry{e}), e.at, h.maxQueue/2)
 	h.mu.Lock()

@@ -39,6 +39,11 @@ func recordOf(before *storage.State, b *storage.Batch) record {
 	if before.Global.Status == protocol.StatusBegin { // it ends with its decision
 		g.Labels = g.Labels.WithResources(s.Branches)
 	}
+	for _, name := range [...]string{storage.LabelCalls, storage.LabelOffenders} { // the timeline has them
+		if g.Labels.Get(name) != "" {
+			g.Labels = g.Labels.Without(name)
+		}
+	}
 	return record{
 		began: g.BeganAt, ended: b.At, timeout: g.Timeout(), outcome: b.Finish.Outcome, xid: b.XID,
 		application: clip(g.ApplicationID), group: clip(g.Group), name: clip(g.Name), labels: g.Labels,
@@ -154,7 +159,7 @@ func (r *record) export() operator.Finished {
 	f := operator.Finished{
 		XID: strings.Clone(r.xid), Status: r.outcome.String(), Uncertain: r.uncertain(),
 		Application: strings.Clone(r.application), Group: strings.Clone(r.group), Name: strings.Clone(r.name),
-		Key: strings.Clone(r.key()), Cause: strings.Clone(r.cause()),
+		Key: strings.Clone(r.key()), Cause: strings.Clone(r.cause()), RetryOf: strings.Clone(r.labels.Get(storage.LabelRetryOf)),
 		Began: utc(r.began), Ended: utc(r.ended), Services: []string{},
 	}
 	if f.Application != "" {

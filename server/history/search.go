@@ -33,6 +33,8 @@ type search struct {
 	page          operator.History
 	// attached has the fragments that precede the matching records, by XID.
 	attached map[string]string
+	// warned is nil unless the search is by warning.
+	warned *warned
 }
 
 // Search returns a page of the finished transactions that f selects. f.Limit must be positive.
@@ -98,6 +100,10 @@ func (s *search) run(ctx context.Context, h *History) error {
 	if text := cmp.Or(s.XID, s.Key, s.Name, s.Service, s.Application); text != "" {
 		r.Term = archive.TermOf(text)
 	}
+	if s.Warning != "" {
+		s.warned = newWarned(s, h)
+		r.Term = cmp.Or(r.Term, longTerm)
+	}
 	for began := time.Now(); ; {
 		list, err := h.list(ctx, r)
 		if err != nil {
@@ -111,9 +117,9 @@ func (s *search) run(ctx context.Context, h *History) error {
 			case i > 0 && last+1 < s.from.ended && s.XID == "" && time.Since(began) > pageTime:
 				s.order.endAt(&s.page, cursor{demoted: s.from.demoted, ended: last + 1})
 				return nil
-			case b.Class == loose, b.Class == committed && last < s.oldest[committed], !b.Filter.MayHave(r.Term):
+			case b.Class == loose, b.Class == committed && last < s.oldest[committed]:
 			default:
-				if err := s.read(ctx, h, b); err != nil {
+				if err := s.read(ctx, h, b, r.Term); err != nil {
 					return err
 				}
 			}
@@ -135,29 +141,57 @@ func (h *History) read(ctx context.Context, b *archive.Block) (data []byte, err 
 	return data, err
 }
 
+// mayMatch reports whether a block has to be read. term is the one that it was listed for.
+func (s *search) mayMatch(ctx context.Context, b *archive.Block, term archive.Term) (bool, error) {
+	if s.warned == nil {
+		return b.Filter.MayHave(term), nil
+	}
+	if term != longTerm && !b.Filter.MayHave(term) {
+		return false, nil
+	}
+	near, err := s.warned.mayBeIn(ctx, b)
+	return near || b.Filter.MayHave(term), err
+}
+
 // read adds the matches in a block to the page.
-func (s *search) read(ctx context.Context, h *History, b *archive.Block) error {
-	data, err := h.read(ctx, b)
-	if err != nil || data == nil {
+func (s *search) read(ctx context.Context, h *History, b *archive.Block, term archive.Term) error {
+	if may, err := s.mayMatch(ctx, b, term); err != nil || !may {
 		return err
 	}
 	var previous record
-	if !unpack(data, func(r *record) {
+	var matches []record
+	fragments := map[string]string{}
+	err := s.unpack(ctx, h, b, func(r *record) {
 		if r.isFragment() {
 			previous = *r
 		} else if s.matches(r) && s.inRange(r) {
-			f := r.export()
-			if s.page.Items = append(s.page.Items, f); previous.xid == r.xid {
-				s.attached[f.XID] += strings.Clone(previous.name)
+			matches = append(matches, *r)
+			if previous.xid == r.xid {
+				fragments[r.xid] = previous.name
 			}
 		}
-	}) {
-		s.page.Coverage.Gaps = addGap(s.page.Coverage.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))
+	})
+	if err == nil && s.warned != nil {
+		matches, err = s.warned.keep(ctx, matches)
+	}
+	for i := range matches {
+		f := matches[i].export()
+		s.page.Items = append(s.page.Items, f)
+		s.attached[f.XID] += strings.Clone(fragments[f.XID])
 	}
 	if s.order.arrange(&s.page, s.Limit) {
 		s.floor = s.order.cursorOf(&s.page.Items[s.Limit-1])
 	}
-	return nil
+	return err
+}
+
+// unpack calls f with the records of a block. Damage becomes a gap of the page.
+func (s *search) unpack(ctx context.Context, h *History, b *archive.Block, f func(*record)) error {
+	data, err := h.read(ctx, b)
+	if err == nil && data != nil && !unpack(data, f) {
+		s.page.Coverage.Gaps = addGap(s.page.Coverage.Gaps, gap(b.First, lastOf(b), operator.GapDamaged))
+	}
+	return err
 }
 
 // inRange reports whether a matching record belongs to this run, and can still enter the page.

@@ -1,7 +1,9 @@
 package history
 
 import (
+	"cmp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
@@ -30,6 +32,8 @@ type assembly struct {
 	rounds, failures int64
 	// branches also has the whole transaction, as 0.
 	branches map[int64]*progress
+	// order has them by their first entries.
+	order []*progress
 }
 
 // progress is what the entries so far say of a branch.
@@ -47,14 +51,26 @@ type progress struct {
 
 // assemble returns the timeline of one transaction. Its entries may be in any order, repeated or missing.
 func assemble(entries []entry, uncertain bool) *operator.Timeline {
-	a := assembly{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*progress{}}
+	a := newAssembly(entries, uncertain)
+	a.Incomplete = !a.ended
+	if a.Omitted == 0 { // else anything may be among those
+		a.Incomplete = !a.ended || !a.decided && !a.Saga
+		for _, p := range a.order {
+			a.addLostEnd(p)
+		}
+	}
+	return a.timeline()
+}
+
+// newAssembly adds the entries in their order, each once.
+func newAssembly(entries []entry, uncertain bool) *assembly {
+	a := &assembly{Timeline: operator.Timeline{Events: []operator.Event{}}, uncertain: uncertain, branches: map[int64]*progress{}}
 	seen := map[entry]bool{}
-	var order []*progress
 	sortEntries(entries)
 	for _, e := range entries {
 		if a.branches[e.branch] == nil && e.kind != operator.EventOperator {
 			a.branches[e.branch] = &progress{first: e}
-			order = append(order, a.branches[e.branch])
+			a.order = append(a.order, a.branches[e.branch])
 		}
 	}
 	for _, e := range entries {
@@ -63,13 +79,10 @@ func assemble(entries []entry, uncertain bool) *operator.Timeline {
 			a.add(e)
 		}
 	}
-	a.Incomplete = !a.ended
-	if a.Omitted == 0 { // else anything may be among those
-		a.Incomplete = !a.ended || !a.decided && !a.Saga
-		for _, p := range order {
-			a.addLostEnd(p)
-		}
-	}
+	return a
+}
+
+func (a *assembly) timeline() *operator.Timeline {
 	// The rounds of a saga also count its engine's own reports.
 	a.MoreAttempts = a.rounds >= maxRounds || !a.Saga && a.rounds > a.failures
 	events, omitted := shorten(a.Events)
@@ -89,9 +102,15 @@ func (a *assembly) add(e entry) {
 		a.ended, a.Saga = true, e.kind == kindSagaEnd
 	case kindMaxRounds: // it only keeps the count, which an operator's retry resets
 	case kindHazard:
-		addHazard(&a.Timeline, operator.TimelineHazard{
-			At: utc(e.at), Kind: e.subject, Application: e.service, Cause: e.detail, Remedy: ext.HazardKind(e.subject).Remedy(),
+		branch, _ := strconv.ParseInt(e.label(extraBranch), 10, 64)
+		addReport(&a.Timeline, e.subject, operator.Hazard{
+			At: utc(e.at), Application: e.service, Cause: e.detail,
+			HazardSubject: operator.HazardSubject{Service: e.label(extraService), Call: e.label(extraCall), Table: e.tables, Branch: branch},
 		})
+	case kindRetried:
+		a.RetriedBy = cmp.Or(a.RetriedBy, e.subject)
+	case operator.EventHandlerFailed:
+		a.Events = append(a.Events, p.event(e))
 	case operator.EventOperator:
 		if p != nil && e.subject == string(operator.Resolve) {
 			p.resolved = true
@@ -171,10 +190,29 @@ func (p *progress) event(e entry) operator.Event {
 	if e.tables != "" {
 		event.Tables = strings.Split(e.tables, ";")
 	}
+	if e.kind == operator.EventRegistered || e.kind == operator.EventHandlerFailed {
+		event.Call = e.label(extraCall)
+		event.Offending = e.label(extraOffending) != ""
+	}
 	if e.kind == operator.EventCompensated || e.kind == operator.EventCompensationFailed {
-		event.Compensation = p.first.compensation
+		event.Compensation = p.first.extra
 	}
 	return event
+}
+
+// addReport adds a hazard of a kind to a timeline, unless that has it or is full.
+func addReport(t *operator.Timeline, kind string, h operator.Hazard) {
+	addHazard(t, operator.TimelineHazard{
+		At: h.At, Kind: kind, Application: h.Application, Cause: protocol.Truncate(h.Cause, maxDetail), HazardSubject: h.HazardSubject,
+		Remedy: ext.HazardKind(kind).Remedy(), Harmless: ext.HazardKind(kind).Harmless(),
+	})
+}
+
+// setKey gives the hazards of a timeline the business key of its transaction.
+func setKey(t *operator.Timeline, key string) {
+	for i := range t.Hazards {
+		t.Hazards[i].Key = key
+	}
 }
 
 func addHazard(t *operator.Timeline, h operator.TimelineHazard) {
@@ -211,6 +249,7 @@ func combine(a, b *operator.Timeline) *operator.Timeline {
 	for _, h := range b.Hazards {
 		addHazard(&both, h)
 	}
+	both.RetriedBy = cmp.Or(a.RetriedBy, b.RetriedBy)
 	both.Events = slices.Clone(a.Events)
 	markLostBranches(&both)
 	return &both

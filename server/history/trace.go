@@ -24,6 +24,8 @@ type trace struct {
 	// notable: the transaction is no clean commit, so its timeline must be kept.
 	notable bool
 	marks   []mark
+	// labels are the transaction's latest.
+	labels storage.Labels
 }
 
 // mark is an event before it is encoded. Most are thrown away, so it only points into the immutable state.
@@ -49,6 +51,8 @@ func isNotable(before *storage.State, b *storage.Batch) bool {
 		return true
 	case before.Global.Status != protocol.StatusBegin:
 		return false
+	case g != nil && g.Labels.Get(storage.LabelOffenders) != "":
+		return true
 	}
 	return txn.IsSaga(before) || slices.ContainsFunc(before.Branches, func(branch storage.Branch) bool {
 		return branch.Status == protocol.BranchPhaseOneFailed || branch.Status == protocol.BranchPhaseOnePrepareFailed
@@ -58,6 +62,7 @@ func isNotable(before *storage.State, b *storage.Batch) bool {
 // observe adds the events of a Batch.
 func (t *trace) observe(before *storage.State, b *storage.Batch) {
 	after, known := withRemoved(before, b), len(t.marks)
+	t.labels = after.Global.Labels
 	now := mark{at: b.At, revision: int64(b.Revision), rounds: int64(txn.Attempts(&after))}
 	if now.rounds >= maxRounds && txn.Attempts(before) < maxRounds {
 		t.add(now, kindMaxRounds, nil)
@@ -103,12 +108,24 @@ func (t *trace) add(m mark, kind operator.EventKind, branch *storage.Branch) {
 
 func (t *trace) addRegistrations(s *storage.State) {
 	for i := range s.Branches {
-		b, kind := &s.Branches[i], operator.EventRegistered
-		if b.Type == protocol.TypeSaga {
-			kind = operator.EventStarted
+		b := &s.Branches[i]
+		if kind := registrationOf(b); kind != "" {
+			t.marks = append(t.marks, mark{kind: kind, at: b.RegisteredAt, branch: b})
 		}
-		t.add(mark{at: b.RegisteredAt}, kind, b)
 	}
+}
+
+// registrationOf returns the event that a stored branch begins with. A claim has none, unless a handler has failed.
+func registrationOf(b *storage.Branch) operator.EventKind {
+	switch r, revokes := txn.RevocationOf(b); {
+	case revokes && r.Scope != 0:
+		return operator.EventHandlerFailed
+	case txn.IsClaim(b):
+		return ""
+	case b.Type == protocol.TypeSaga:
+		return operator.EventStarted
+	}
+	return operator.EventRegistered
 }
 
 func (t *trace) observeBranches(before, after *storage.State, b *storage.Batch, now mark) {
@@ -197,8 +214,11 @@ func hideCredentials(text string, s *storage.State) string {
 	return text
 }
 
-// encode returns the events as a fragment. They have no argument, header or row key of a branch.
-func (t *trace) encode(xid string) record {
+// encode returns the events as a fragment.
+func (t *trace) encode(xid string) record { return fragment(xid, t.entries()) }
+
+// entries returns the events. They have no argument, header or row key of a branch.
+func (t *trace) entries() []entry {
 	slices.SortStableFunc(t.marks, func(a, b mark) int { return cmp.Compare(a.at, b.at) })
 	marks, omitted := shorten(t.marks)
 	entries, compensations := make([]entry, len(marks)), map[string]string{}
@@ -209,6 +229,13 @@ func (t *trace) encode(xid string) record {
 		if b == nil {
 			continue
 		}
+		if m.kind == operator.EventRegistered || m.kind == operator.EventHandlerFailed {
+			e.extra = string(t.origin(b))
+		}
+		if m.kind == operator.EventHandlerFailed { // it is only stored as a branch
+			e.service = protocol.Truncate(b.Service(), maxName)
+			continue
+		}
 		e.branch, e.mode, e.status = b.ID, b.Type, b.Status
 		e.service, e.subject, e.tables = protocol.Truncate(b.Service(), maxName), b.ResourceID, tablesOf(b)
 		if b.Type != protocol.TypeSaga { // "order@1#pay" is no address
@@ -217,13 +244,22 @@ func (t *trace) encode(xid string) record {
 		e.subject = protocol.Truncate(e.subject, maxName)
 		if m.kind == operator.EventStarted {
 			addCompensations(compensations, b)
-			e.compensation = protocol.Truncate(compensations[b.ResourceID], maxName)
+			e.extra = protocol.Truncate(compensations[b.ResourceID], maxName)
 		}
 	}
 	if omitted > 0 {
 		entries = append(entries, entry{kind: kindOmitted, at: t.since, count: int64(omitted)})
 	}
-	return fragment(xid, entries)
+	return entries
+}
+
+// origin returns what the commit request has said about a branch.
+func (t *trace) origin(b *storage.Branch) storage.Labels {
+	labels := storage.Labels("").With(extraCall, txn.CallOf(t.labels, b))
+	if txn.Offends(t.labels, b) {
+		return labels.With(extraOffending, "1")
+	}
+	return labels
 }
 
 // addCompensations maps the resources of a machine's steps to their compensations. Its first step has the outline.

@@ -9,8 +9,10 @@ type Hazards struct {
 	Count uint64    `json:"count"`
 	Since time.Time `json:"since"`
 	// Active means that there was one in the last hour, of a kind that may need a repair.
-	Active bool   `json:"active"`
-	Remedy string `json:"remedy"`
+	Active bool `json:"active"`
+	// Harmless means that they are refusals, which leave nothing to repair.
+	Harmless bool   `json:"harmless,omitempty"`
+	Remedy   string `json:"remedy"`
 	// Examples are the latest of the last day, the newest first.
 	Examples []Hazard `json:"examples"`
 }
@@ -23,4 +25,18 @@ type Hazard struct {
 	Application string `json:"application,omitempty"`
 	XID         string `json:"xid,omitempty"`
 	Cause       string `json:"cause"`
+	HazardSubject
+}
+
+// HazardSubject says what a hazard concerns, as far as that is known.
+type HazardSubject struct {
+	// Key is the transaction's business key.
+	Key string `json:"key,omitempty"`
+	// Service has done the work in question, or has seen the hazard.
+	Service string `json:"service,omitempty"`
+	// Call names the call that has led to it.
+	Call string `json:"call,omitempty"`
+	// Table has commas between several names.
+	Table  string `json:"table,omitempty"`
+	Branch int64  `json:"branch,string,omitempty"`
 }

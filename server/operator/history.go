@@ -19,9 +19,11 @@ type Finished struct {
 	// Key is the business key.
 	Key string `json:"key,omitempty"`
 	// Cause is why it was rolled back; absent if nobody reported that.
-	Cause string    `json:"cause,omitempty"`
-	Began time.Time `json:"began"`
-	Ended time.Time `json:"ended"`
+	Cause string `json:"cause,omitempty"`
+	// RetryOf is the XID of the rolled-back transaction that this one repeats.
+	RetryOf string    `json:"retryOf,omitempty"`
+	Began   time.Time `json:"began"`
+	Ended   time.Time `json:"ended"`
 	// Services are the application that began it and those that registered branches.
 	Services []string `json:"services"`
 	// Timeline is absent if none was kept: by an earlier release, or for a clean commit on a busy server.
@@ -42,7 +44,7 @@ func (f *Finished) Details() Details {
 	return Details{
 		Transaction: Transaction{
 			XID: f.XID, Status: f.Status, Phase: Ended, Application: f.Application, Group: f.Group, Name: f.Name,
-			Key: f.Key, Cause: f.Cause, Began: f.Began,
+			Key: f.Key, Cause: f.Cause, RetryOf: f.RetryOf, Began: f.Began,
 		},
 		Ended: f.Ended, Services: f.Services, Uncertain: f.Uncertain, Timeline: f.Timeline,
 		Parts: []Branch{}, Waiting: []Wait{}, Actions: []Offer{},
@@ -102,10 +104,19 @@ type HistoryFilter struct {
 	BeganBefore time.Time
 	// Resource selects those that had a branch on it, and those whose resources are unknown.
 	Resource string
+	// Warning selects those with a hazard: of this kind, or as AnyWarning and PossibleDamage say.
+	Warning string
 	// Limit bounds a page (default 50, at most MaxPage). Cursor is Next of the page before.
 	Limit  int
 	Cursor string
 }
+
+// The values of HistoryFilter.Warning that stand for several kinds.
+const (
+	AnyWarning = "any"
+	// PossibleDamage leaves out harmless refusals.
+	PossibleDamage = "damage"
+)
 
 // ByKey reports whether f looks for a business key.
 func (f *HistoryFilter) ByKey() bool { return f.Key != "" || f.Search != "" }
@@ -115,7 +126,7 @@ func (c *Client) History(ctx context.Context, f HistoryFilter) (page History, er
 	q := make(values)
 	for name, value := range map[string]string{
 		"xid": f.XID, "key": f.Key, "name": f.Name, "application": f.Application, "group": f.Group, "resource": f.Resource,
-		"service": f.Service, "search": f.Search, "cause": f.Cause, "status": strings.Join(f.Statuses, ","),
+		"service": f.Service, "search": f.Search, "cause": f.Cause, "warning": f.Warning, "status": strings.Join(f.Statuses, ","),
 	} {
 		q.set(name, value)
 	}

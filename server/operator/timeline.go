@@ -2,7 +2,7 @@ package operator
 
 import "time"
 
-// Timeline is what happened to the branches of a finished transaction, or to the steps of a saga.
+// Timeline is what happened to the branches of a transaction, or to the steps of a saga.
 type Timeline struct {
 	// Saga says that the events are those that a saga's engine has reported.
 	Saga bool `json:"saga,omitempty"`
@@ -18,6 +18,8 @@ type Timeline struct {
 	MoreAttempts bool `json:"moreAttempts,omitempty"`
 	// Incomplete says that events, or whole branches, are missing, for example after a crash of a server.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// RetriedBy is the XID of the transaction that has repeated this one after its rollback.
+	RetriedBy string `json:"retriedBy,omitempty"`
 }
 
 // Event is one thing that happened to a transaction or to one of its branches.
@@ -34,6 +36,11 @@ type Event struct {
 	Resource string `json:"resource,omitempty"`
 	// Tables are those in which an AT branch has locked rows.
 	Tables []string `json:"tables,omitempty"`
+	// Call names the initiator's call that has led to the branch. Only a registration or a revocation has it, and only
+	// if a commit was requested.
+	Call string `json:"call,omitempty"`
+	// Offending marks a registration or a revocation that the commit's receipt does not account for.
+	Offending bool `json:"offending,omitempty"`
 	// Compensation is the state that compensates a step, if its machine is known.
 	Compensation string `json:"compensation,omitempty"`
 	// Attempts counts the equal failures that the event stands for, or all attempts up to a success.
@@ -65,6 +72,9 @@ const (
 	EventResolved EventKind = "resolved by hand"
 	EventUnknown  EventKind = "outcome unknown"
 
+	// EventHandlerFailed is a revocation: a service takes back a reply that had begun as a success.
+	EventHandlerFailed EventKind = "a handler failed after its reply began"
+
 	EventStarted            EventKind = "started"
 	EventSucceeded          EventKind = "succeeded"
 	EventFailed             EventKind = "failed"
@@ -74,7 +84,7 @@ const (
 	EventRetryFailed EventKind = "retry failed"
 )
 
-// TimelineHazard is a sign that a finished transaction may not be atomic.
+// TimelineHazard is a sign that a transaction may not be atomic.
 type TimelineHazard struct {
 	At   time.Time `json:"at"`
 	Kind string    `json:"kind"`
@@ -82,4 +92,7 @@ type TimelineHazard struct {
 	Application string `json:"application,omitempty"`
 	Cause       string `json:"cause"`
 	Remedy      string `json:"remedy"`
+	// Harmless means that it is a refusal, which leaves nothing to repair.
+	Harmless bool `json:"harmless,omitempty"`
+	HazardSubject
 }

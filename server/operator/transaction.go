@@ -29,6 +29,8 @@ type Transaction struct {
 	Key string `json:"key,omitempty"`
 	// Cause is why the application asked for the rollback.
 	Cause string `json:"cause,omitempty"`
+	// RetryOf is the XID of the rolled-back transaction that this one repeats.
+	RetryOf string `json:"retryOf,omitempty"`
 	// Began is when the transaction was begun; Deadline is when an undecided one is rolled back. They are absent
 	// where they were not kept.
 	Began    time.Time `json:"began,omitzero"`
@@ -72,6 +74,9 @@ type Details struct {
 	Services  []string  `json:"services,omitempty"`
 	Uncertain bool      `json:"uncertain,omitempty"`
 	Timeline  *Timeline `json:"timeline,omitempty"`
+	// Progress is the timeline so far of a transaction that has not ended. It may lack the last second, and without a
+	// history it has only the present branches and the latest hazards.
+	Progress *Timeline `json:"progress,omitempty"`
 	// Advice says what to observe before any work by hand. A second line has the cause.
 	Advice string `json:"advice,omitempty"`
 	// InFlight: the retries are stopped, but a call may still be running.
@@ -109,6 +114,10 @@ type Branch struct {
 	// and LockCount counts all.
 	Locks     []string `json:"locks"`
 	LockCount int      `json:"lockCount"`
+	// Call names the initiator's call that has led to the branch, once a commit was requested.
+	Call string `json:"call,omitempty"`
+	// Offending: the commit's receipt does not account for the branch.
+	Offending bool `json:"offending,omitempty"`
 	// Argument is that of a TCC branch or a compensable call, as JSON text. Only the role operate gets it.
 	Argument string `json:"argument,omitempty"`
 	// Error is the last answer to a phase-two request that did not carry it out, and ErrorAt its time.

@@ -95,6 +95,9 @@ type Mismatch struct {
 	Cause string
 	// Call is the name of the initiator's call that has led to the difference, if that is known.
 	Call string
+	// Offenders are the branches that differ, as far as they are known. Service and Table are those of the first.
+	Offenders      []int64
+	Service, Table string
 }
 
 func (CommittedWithout) effect() {}

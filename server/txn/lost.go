@@ -12,6 +12,8 @@ import (
 type Lost struct {
 	BranchID                int64
 	ResourceID, BusinessKey string
+	// Service, Call and Table are those of ext.Hazard.
+	Service, Call, Table string
 }
 
 func (Lost) effect() {}
@@ -26,9 +28,12 @@ func ReportsLoss(cause string, branch int64) bool {
 
 // Hazard is the report of the loss.
 func (l Lost) Hazard(xid string) ext.Hazard {
-	return ext.Hazard{Kind: ext.HazardLostBranch, XID: xid, Cause: fmt.Sprintf(
-		"the transaction (business key %q) has committed, but %s "+lostBranch,
-		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)}
+	cause := fmt.Sprintf("the transaction (business key %q) has committed, but %s "+lostBranch,
+		l.BusinessKey, protocol.HideCredentials(l.ResourceID), l.BranchID)
+	return ext.Hazard{
+		Kind: ext.HazardLostBranch, XID: xid, Cause: cause,
+		BusinessKey: l.BusinessKey, Service: l.Service, Call: l.Call, Table: l.Table, Branch: l.BranchID,
+	}
 }
 
 // firstRound returns Send.First for the requests of this step.
@@ -55,7 +60,10 @@ func (st *step) reportLost() {
 			continue
 		}
 		if b := st.s.Branch(a.BranchID); b != nil {
-			st.emit(Lost{BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.s.Global.BusinessKey()})
+			st.emit(Lost{
+				BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.s.Global.BusinessKey(),
+				Service: b.Service(), Call: CallOf(st.s.Global.Labels, b), Table: strings.Join(firstTables(b.LockKey), ", "),
+			})
 		}
 	}
 }

@@ -33,7 +33,14 @@ var (
 			if mismatched.holds(st) {
 				kind, outcome = kind.WhenRefused(), "refused to commit, because "
 			}
-			st.emit(Hazard{Kind: kind, XID: st.s.XID, Cause: outcome + h.Cause, BusinessKey: st.s.Global.BusinessKey()})
+			found := st.hazard(kind, outcome+h.Cause)
+			found.Service = h.Service
+			found.Call = h.Call
+			found.Table = h.Table
+			if len(h.Offenders) > 0 {
+				found.Branch = h.Offenders[0]
+			}
+			st.emit(found)
 			st.emit(*h)
 		}
 	}}
@@ -48,7 +55,7 @@ var (
 		e := st.event.(*Register)
 		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
 		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 && committed {
-			st.emit(Hazard{Kind: ext.HazardLateWrite, XID: st.s.XID, Cause: "a handler of " + e.ClientID + " has failed after its reply began, and after the transaction had committed"})
+			st.emit(st.lateWrite(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
 		}
 		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
 			return
@@ -57,9 +64,24 @@ var (
 		if e.RequestKey != "" { // completed branches are forgotten with their keys
 			cause += " (harmless only if the application got no error: then it was a delayed copy of a request)"
 		}
-		st.emit(Hazard{Kind: ext.HazardLateWrite, XID: st.s.XID, Cause: cause})
+		st.emit(st.lateWrite(e, cause))
 	}}
 )
+
+// hazard begins a report. A transaction that has finished has no business key any more.
+func (st *step) hazard(kind ext.HazardKind, cause string) Hazard {
+	return Hazard{Kind: kind, XID: st.s.XID, Cause: cause, BusinessKey: st.s.Global.BusinessKey()}
+}
+
+// lateWrite reports a registration that was refused.
+func (st *step) lateWrite(e *Register, cause string) Hazard {
+	b := &storage.Branch{ClientID: e.ClientID, ResourceID: e.ResourceID, RequestKey: e.RequestKey, ApplicationData: e.ApplicationData}
+	h := st.hazard(ext.HazardLateWrite, cause)
+	h.Service = b.Service()
+	h.Call = CallOf(st.s.Global.Labels, b)
+	h.Table = strings.Join(firstTables(e.LockKey), ", ")
+	return h
+}
 
 // tally is what is known of one scope.
 type tally struct {
@@ -90,8 +112,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 		unlisted []uint64   // the scopes that are not exempt
 		working  ext.Digest // those of them with work
 		excused  []uint64   // the scopes below an unverified path, if the receipt has a sum
-		orphan   *storage.Branch
-		orphans  int
+		orphans  []int64
 	)
 	for i := range s.Branches {
 		b := &s.Branches[i]
@@ -111,9 +132,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 			if !t.works {
 				working.Add(mark.Scope)
 			}
-			if orphans++; orphan == nil {
-				orphan = b
-			}
+			orphans = append(orphans, b.ID)
 			t.works = true
 		}
 		t.branches++
@@ -138,29 +157,41 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	case r.Folded != ext.Digest{}:
 		return mismatchf(ext.HazardOrphan, "the %d calls that the receipt sums up differ from the %d that have work to commit; they are too many to name the branch", r.Folded.Count, working.Count)
 	}
-	return orphanMismatch(orphan, calls, fmt.Sprintf(" (orphans in all: %d)", orphans))
+	return orphanMismatch(s, orphans, calls, fmt.Sprintf(" (orphans in all: %d)", len(orphans)))
 }
 
-// orphanMismatch names a branch, its service, its tables and the call that has led to it.
-func orphanMismatch(b *storage.Branch, calls ext.CallNames, suffix string) *Mismatch {
-	mark, _ := ext.ParseMark(b.RequestKey)
-	call := calls.Of(mark.Path)
+// orphanMismatch names the first orphan, its service, its tables and the call that has led to it.
+func orphanMismatch(s *storage.State, orphans []int64, calls ext.CallNames, suffix string) *Mismatch {
+	b := s.Branch(orphans[0])
 	m := mismatchf(ext.HazardOrphan, "no successful reply accounts for %s branch %d %s%s%s%s",
-		b.Type, b.ID, origin(b.ClientID, b.ResourceID), inTables(b.LockKey), behind(call), suffix)
-	m.Call = call
+		b.Type, b.ID, origin(b.ClientID, b.ResourceID), inTables(b.LockKey), behind(calls.Of(pathOf(b))), suffix)
+	return m.blame(s, orphans, calls)
+}
+
+// blame sets the offenders of m, and returns it.
+func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallNames) *Mismatch {
+	first := s.Branch(offenders[0])
+	m.Offenders = offenders
+	m.Service = first.Service()
+	m.Call = calls.Of(pathOf(first))
+	m.Table = strings.Join(firstTables(first.LockKey), ", ")
 	return m
 }
 
-// inTables names the first tables of a lock key.
-func inTables(lockKey string) string {
+// firstTables returns the first few tables of a lock key.
+func firstTables(lockKey string) (tables []string) {
 	const most = 3
-	var tables []string
-	_ = storage.EachRow(lockKey, func(table, _ string) error { // it was checked at the registration
+	_ = storage.EachRow(lockKey, func(table, _ string) error { // of a malformed key, the beginning will do
 		if len(tables) < most && !slices.ContainsFunc(tables, func(other string) bool { return strings.EqualFold(other, table) }) {
 			tables = append(tables, table)
 		}
 		return nil
 	})
+	return tables
+}
+
+func inTables(lockKey string) string {
+	tables := firstTables(lockKey)
 	if len(tables) == 0 {
 		return ""
 	}

@@ -17,17 +17,20 @@ func revocationOf(resourceID, requestKey, applicationData string) (ext.Revocatio
 	return ext.ParseRevocation(ext.Claim{RequestKey: strings.TrimPrefix(requestKey, ClaimPrefix), Delivery: applicationData})
 }
 
+// RevocationOf returns the revocation that a stored branch stands for, if it does.
+func RevocationOf(b *storage.Branch) (ext.Revocation, bool) {
+	return revocationOf(b.ResourceID, b.RequestKey, b.ApplicationData)
+}
+
 // revocations are those of a transaction.
 type revocations struct {
-	// handlers has the failed ones by their scopes.
-	handlers map[uint64]failedHandler
+	// handlers has the claims of the failed ones by their scopes.
+	handlers map[uint64]*storage.Branch
 	// paths has what still counts below each revoked path.
 	paths map[string]remainder
 	// accepted has the scopes that their exceptions list.
 	accepted []ext.Work
 }
-
-type failedHandler struct{ clientID, path string }
 
 // remainder is the exception of a revocation, as sets.
 type remainder struct {
@@ -35,13 +38,13 @@ type remainder struct {
 	unverified map[string]bool
 }
 
-func (all *revocations) add(r ext.Revocation, clientID string) {
+func (all *revocations) add(r ext.Revocation, claim *storage.Branch) {
 	if all.handlers == nil {
-		all.handlers = map[uint64]failedHandler{}
+		all.handlers = map[uint64]*storage.Branch{}
 		all.paths = map[string]remainder{}
 	}
 	if r.Scope != 0 {
-		all.handlers[r.Scope] = failedHandler{clientID, r.Path}
+		all.handlers[r.Scope] = claim
 		return
 	}
 	all.accepted = append(all.accepted, r.Except.Scopes...)
@@ -75,8 +78,8 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 	var all revocations
 	for i := range s.Branches {
 		b := &s.Branches[i]
-		if r, ok := revocationOf(b.ResourceID, b.RequestKey, b.ApplicationData); ok {
-			all.add(r, b.ClientID)
+		if r, ok := RevocationOf(b); ok {
+			all.add(r, b)
 		}
 	}
 	if all.handlers == nil {
@@ -84,17 +87,25 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 	}
 	for _, w := range slices.Concat(receipt.Scopes, all.accepted) {
 		if h, failed := all.handlers[w.Scope]; failed {
-			call := calls.Of(h.path)
-			m := mismatchf(ext.HazardOrphan, "a reply was taken for a success, but its handler failed after it had begun: that of %s%s", h.clientID, behind(call))
-			m.Call = call
-			return m
+			m := mismatchf(ext.HazardOrphan, "a reply was taken for a success, but its handler failed after it had begun: that of %s%s",
+				h.ClientID, behind(calls.Of(pathOf(h))))
+			own := workOf(s, func(mark ext.Mark) bool { return mark.Scope == w.Scope })
+			return m.blame(s, append(own, h.ID), calls)
 		}
 	}
-	for i := range s.Branches {
-		b := &s.Branches[i]
-		if mark, marked := ext.ParseMark(b.RequestKey); marked && hasWork(b) && all.cover(mark) {
-			return orphanMismatch(b, calls, "")
-		}
+	if orphans := workOf(s, all.cover); len(orphans) > 0 {
+		return orphanMismatch(s, orphans, calls, "")
 	}
 	return nil
+}
+
+// workOf returns the branches with work whose marks are selected.
+func workOf(s *storage.State, selects func(ext.Mark) bool) (ids []int64) {
+	for i := range s.Branches {
+		b := &s.Branches[i]
+		if mark, marked := ext.ParseMark(b.RequestKey); marked && hasWork(b) && selects(mark) {
+			ids = append(ids, b.ID)
+		}
+	}
+	return ids
 }

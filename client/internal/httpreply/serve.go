@@ -132,7 +132,7 @@ func (w *writer) checkAccepted(r *http.Request) {
 		return
 	}
 	cause := fmt.Sprintf("%s %.200q answered 202 Accepted before it had done any work", r.Method, r.URL.Path)
-	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.FromContext(ctx), Cause: cause})
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardEarlyReply, XID: xid.FromContext(ctx), Cause: cause, Call: r.Method + " " + r.URL.Path})
 	if w.scope.Checked() {
 		w.scope.Fail(errors.New(cause + "; " + ext.HazardEarlyReply.Remedy()))
 	}

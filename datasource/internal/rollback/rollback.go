@@ -67,7 +67,7 @@ func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) erro
 	err := r.run(ctx, b, own, &w)
 	dirty := errors.Is(err, ErrDirty)
 	if w.undone != nil && (err == nil || dirty) && !resolved && !ext.BranchRetried.In(b.ApplicationData) {
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Cause: fmt.Sprintf(
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardAlreadyUndone, XID: b.XID, Table: w.undone.Table, Branch: b.ID, Cause: fmt.Sprintf(
 			"the rollback of branch %d on %s found rows already as they were before it, so another writer's change may be lost: %s",
 			b.ID, protocol.HideCredentials(b.ResourceID), w.undone)})
 	}

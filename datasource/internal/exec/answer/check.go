@@ -231,7 +231,7 @@ func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 // warn lets an answer stand without a proof, unless reason is nil.
 func (a *Checker) warn(ctx context.Context, d *dependency, reason error) error {
 	if reason != nil {
-		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Cause: fmt.Sprintf(
+		hazard.Report(ctx, ext.Hazard{Kind: ext.HazardUndecided, XID: a.state.Scope().XID, Table: d.target.Table.Name, Cause: fmt.Sprintf(
 			"a statement on table %s of %s has answered from a row that may be undecided, because %v",
 			d.target.Table.Name, protocol.HideCredentials(a.conn.Source.ResourceID), reason)})
 	}

@@ -1,0 +1,50 @@
+package history
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/server/txn"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// openJoinTime is short, since an operator needs the transaction itself more than its past.
+const openJoinTime = 500 * time.Millisecond
+
+// Progress returns the timeline so far of a transaction that has not ended. Its state has the present branches; the
+// history, which may be nil, has what was written of the others; and recent has the hazards that may not be written yet.
+func Progress(ctx context.Context, h *History, s *storage.State, recent []operator.Hazards) *operator.Timeline {
+	var entries []entry
+	incomplete := false
+	if h != nil && h.Stats().Err == nil {
+		ctx, cancel := context.WithTimeout(ctx, openJoinTime)
+		defer cancel()
+		joined, complete := h.join(ctx, []operator.Finished{{XID: s.XID, Began: utc(s.Global.BeganAt), Ended: time.Now()}}, nil)
+		entries = joined[s.XID]
+		incomplete = !complete(s.XID)
+	}
+	a := newAssembly(append(entries, unwritten(s, entries)...), false)
+	a.Saga = txn.IsSaga(s)
+	a.Incomplete = incomplete
+	for _, kind := range recent {
+		for _, example := range slices.Backward(kind.Examples) {
+			if example.XID == s.XID {
+				addReport(&a.Timeline, kind.Kind, example)
+			}
+		}
+	}
+	setKey(&a.Timeline, s.Global.BusinessKey())
+	return a.timeline()
+}
+
+// unwritten returns the registrations of a state, unless they are among the written entries. All are written together.
+func unwritten(s *storage.State, written []entry) []entry {
+	if slices.ContainsFunc(written, func(e entry) bool { return e.kind == operator.EventRegistered || e.kind == operator.EventStarted }) {
+		return nil
+	}
+	t := trace{since: s.Global.BeganAt, labels: s.Global.Labels}
+	t.addRegistrations(s)
+	return t.entries()
+}

@@ -1,0 +1,75 @@
+package txn
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/storage"
+)
+
+// Only the commit request says which call has led to a branch, and which branches its receipt does not account for.
+// The decision keeps both as labels for operators. No later step depends on them.
+
+// These leave room for the labels that are added later.
+const (
+	maxOffenders  = 10
+	maxCallsBytes = 400
+)
+
+var storeCalls = action{name: "store the calls and the offending branches", run: func(st *step) {
+	var offenders string
+	if m := st.mismatch; m != nil {
+		for _, id := range m.Offenders[:min(len(m.Offenders), maxOffenders)] {
+			offenders += strconv.FormatInt(id, 10) + "."
+		}
+	}
+	calls := callsWithBranches(st.s, st.event.(Commit).Calls)
+	if offenders != "" || calls != "" {
+		g := st.global()
+		g.Labels = g.Labels.With(storage.LabelOffenders, offenders).With(storage.LabelCalls, calls)
+	}
+}}
+
+// callsWithBranches empties the names of the calls that have led to no branch, and of those for which there is no room.
+func callsWithBranches(s *storage.State, calls ext.CallNames) string {
+	if calls == "" {
+		return ""
+	}
+	names := strings.Split(string(calls), " ")
+	kept := make([]string, len(names))
+	size := 0
+	for i := range s.Branches {
+		first, _, _ := strings.Cut(pathOf(&s.Branches[i]), ".")
+		number, _ := strconv.ParseUint(first, 36, 64)
+		if number == 0 || number > uint64(len(names)) || kept[number-1] != "" {
+			continue
+		}
+		if name := names[number-1]; size+len(name)+int(number) <= maxCallsBytes { // with the spaces before it
+			kept[number-1] = name
+			size += len(name)
+		}
+	}
+	return strings.TrimRight(strings.Join(kept, " "), " ")
+}
+
+// pathOf returns the path of the call that has led to a branch or a revocation, or "".
+func pathOf(b *storage.Branch) string {
+	if r, ok := RevocationOf(b); ok {
+		return r.Path
+	}
+	mark, _ := ext.ParseMark(b.RequestKey)
+	return mark.Path
+}
+
+// CallOf names the initiator's call that has led to a branch. It returns "" if that is unknown, as it is before a commit
+// was requested.
+func CallOf(labels storage.Labels, b *storage.Branch) string {
+	return ext.CallNames(labels.Get(storage.LabelCalls)).Of(pathOf(b))
+}
+
+// Offends reports whether the commit's receipt did not account for a branch.
+func Offends(labels storage.Labels, b *storage.Branch) bool {
+	return slices.Contains(strings.Split(labels.Get(storage.LabelOffenders), "."), strconv.FormatInt(b.ID, 10))
+}
