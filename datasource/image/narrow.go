@@ -46,6 +46,22 @@ func Narrow(t *schema.Table, before, after Image) (Image, error) {
 	return narrow, nil
 }
 
+// Identical reports whether after has exactly the values of before, which may be narrowed.
+func Identical(t *schema.Table, before, after Image) bool {
+	now, err := Matching(t, after, before)
+	if err != nil {
+		return false
+	}
+	for i, row := range before.Rows {
+		for j, f := range row {
+			if g, found := now.Rows[i].at(j, f.Name); !found || !identical(f.Value, g.Value) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // identical is stricter than Equal: 9.90 is not 9.9.
 func identical(a, b any) bool {
 	if x, ok := a.([]byte); ok {

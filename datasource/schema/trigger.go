@@ -1,5 +1,7 @@
 package schema
 
+import "slices"
+
 // Unseen is the name of a [Trigger] that stands for those which the database may hide from the user. Its Insert, Update
 // and Delete are set where the server opens other tables for such a statement.
 const Unseen = "*"
@@ -19,6 +21,12 @@ type Trigger struct {
 	Trusted bool
 	// Assigns lists the columns that its text assigns.
 	Assigns []string
+}
+
+// UpdatesMore reports whether a trigger may write the time, or other rows, when a row gets the values that it has.
+func (t *Table) UpdatesMore() bool {
+	return slices.ContainsFunc(t.Columns, func(c Column) bool { return c.Stamped }) ||
+		slices.ContainsFunc(t.Triggers, func(r Trigger) bool { return (r.Insert || r.Update) && !r.Local && !r.ReadOnly })
 }
 
 // HoldsTime reports whether the column has a type into which triggers commonly write the current time.

@@ -14,6 +14,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/failover"
 	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/internal/poolwatch"
+	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
@@ -38,6 +39,8 @@ type Resource struct {
 	scripts bool
 	// probing admits one search for a self-deadlock at a time, so that phase two keeps its connections.
 	probing chan struct{}
+	// tables is read only for branches that seem to have changed nothing.
+	tables *meta.Cache
 	// switchesDatabases: a session has run USE, so a table's name may not mean the same in all of them.
 	switchesDatabases atomic.Bool
 }
@@ -89,6 +92,7 @@ func Open(ctx context.Context, inner driver.Connector, cfg Config) (*Connector, 
 	}
 	r := &Resource{cfg: cfg, db: databaseOf(cfg), branches: newRegistry(), pool: wrap.OpenSidePool(inner)}
 	r.probing, r.watch, r.server = make(chan struct{}, 1), poolwatch.New(ctx), new(failover.Watcher)
+	r.tables = meta.New(cfg.Dialect)
 	if err := r.check(ctx); err != nil {
 		return nil, errors.Join(fmt.Errorf("datasource: %w", err), r.pool.Close(), wrap.CloseConnector(inner))
 	}

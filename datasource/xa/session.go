@@ -48,8 +48,15 @@ func (s *session) exec(ctx context.Context, text string) error {
 }
 
 // query runs one of our own queries. The caller holds mu.
-func (s *session) query(ctx context.Context, text string) ([][]any, error) {
-	rows, err := wrap.QueryText(ctx, s.inner, text, nil)
+func (s *session) query(ctx context.Context, text string) ([][]any, error) { return s.Query(ctx, text) }
+
+// Query is query with arguments. It implements meta.Queryer.
+func (s *session) Query(ctx context.Context, text string, values ...any) ([][]any, error) {
+	args, err := wrap.Bind(s.inner, values)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := wrap.QueryText(ctx, s.inner, text, args)
 	if !errors.Is(err, driver.ErrSkip) {
 		if err != nil {
 			return nil, err
@@ -60,7 +67,7 @@ func (s *session) query(ctx context.Context, text string) ([][]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if rows, err = wrap.QueryStmt(ctx, stmt, nil); err != nil {
+	if rows, err = wrap.QueryStmt(ctx, stmt, args); err != nil {
 		return nil, wrap.Also(err, stmt.Close())
 	}
 	all, err := wrap.ReadAll(rows)

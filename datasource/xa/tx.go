@@ -45,6 +45,9 @@ type localTx struct {
 	ctxErr func() error
 	// footprints describe the rows that the branch has locked.
 	footprints []footprint
+	// noOps are its writes, as long as none seems to have changed a row. changed is set when one may have.
+	noOps   []noOp
+	changed bool
 }
 
 // beginLocal begins an explicit local transaction. It is no branch outside of global ones, or if it only reads.
@@ -170,7 +173,10 @@ func (t *localTx) run(ctx context.Context, st *statement, work func() error) (er
 	r, s := t.conn.res, t.conn.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer func() { t.lastErr = err }()
+	defer func() {
+		t.lastErr = err
+		t.noteWrite(st)
+	}()
 	if t.plain != nil {
 		if err := r.db.checkReadOnly(ctx, s, st.query); err != nil {
 			return err
@@ -287,6 +293,7 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 	if err := t.guard.check(work, t); err != nil {
 		return t.failed(ctx, fmt.Errorf("%v is not prepared: %w", t.branch.name, err))
 	}
+	onlyLocks := t.caller.OwesReceipt() && (t.op == nil || t.hasChangedNothing(work))
 	var how preparation
 	err = t.watch(work, &statement{}, func() (err error) { // deferred constraints wait for locks here
 		how, err = r.db.prepare(work, c.session, t.branch.name, c.at)
@@ -300,8 +307,8 @@ func (t *localTx) commit(ctx context.Context) (err error) {
 		if err := t.prepared(ctx); err != nil {
 			return err
 		}
-		// The database prepares a branch that has only read like any other. Were its call to fail, it would count as an orphan.
-		if t.op == nil && t.caller.OwesReceipt() {
+		// The database prepares a branch that has changed nothing like any other. Were its call to fail, it would count as an orphan.
+		if onlyLocks {
 			r.reportLocksOnly(ctx, t.branch)
 		}
 		return nil

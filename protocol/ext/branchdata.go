@@ -50,6 +50,10 @@ const (
 	BranchResolved BranchFlag = `"qiao-resolved":true` // An operator vouches for them.
 )
 
+// BranchUnchanged marks a branch whose undo record shows no change, so that it only holds locks. Unlike one with
+// LocksOnlyData, it has that record, and every service finishes it as usual.
+const BranchUnchanged BranchFlag = `"qiao-unchanged":true`
+
 // AddTo sets the flag, unless the data is Java's or the application's own.
 func (f BranchFlag) AddTo(applicationData string) string {
 	if !strings.HasPrefix(applicationData, originPrefix) {
@@ -69,7 +73,7 @@ const LocksOnlyData = `{"qiao-locks-only":true,"qiao-guarded":true}`
 
 const locksOnlyMember = `"qiao-locks-only":true`
 
-// WithLocksOnly marks the application data of an XA branch that has only read. It must be a JSON object with a member.
+// WithLocksOnly marks the application data of an XA branch that has changed nothing. It must be a JSON object with a member.
 func WithLocksOnly(applicationData string) string {
 	return strings.TrimSuffix(applicationData, "}") + "," + locksOnlyMember + "}"
 }

@@ -208,7 +208,8 @@ func behind(call string) string {
 // hasWork reports whether a commit would keep a change that the branch has made.
 func hasWork(b *storage.Branch) bool {
 	ownData := b.Type == protocol.TypeAT || b.Type == protocol.TypeXA // that of other types is the application's
-	return !nothingToDo(b) && !(ownData && ext.LocksOnly(b.ApplicationData))
+	onlyLocks := ext.LocksOnly(b.ApplicationData) || ext.BranchUnchanged.In(b.ApplicationData)
+	return !nothingToDo(b) && !(ownData && onlyLocks)
 }
 
 // maxSearch bounds the steps of hasSubset. It suffices for any subset of 16 ids, and for all but two of 300.

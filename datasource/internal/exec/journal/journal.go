@@ -63,6 +63,13 @@ func New(source *config.Source) Journal { return Journal{source: source, Locks: 
 // Changes returns the entries with their tables.
 func (j *Journal) Changes() []rollback.Change { return j.changes }
 
+// Unchanged reports whether there are entries, and all of them are of updates that have left their rows as they were.
+func (j *Journal) Unchanged() bool {
+	return len(j.changes) > 0 && !slices.ContainsFunc(j.changes, func(c rollback.Change) bool {
+		return c.Kind != sqlparse.Update || c.Table.UpdatesMore() || !image.Identical(c.Table, c.Before, c.After)
+	})
+}
+
 // Entries returns those of the undo record.
 func (j *Journal) Entries() []undo.Entry {
 	entries := make([]undo.Entry, len(j.changes))

@@ -19,18 +19,32 @@ func (l *Locker) Register(ctx context.Context) (int64, error) {
 	keys := l.journal.Keys()
 	if r := l.early; r != nil && (r.keys == keys || r.err != nil) {
 		l.early = nil
+		if r.err == nil && l.onlyLocks() { // which was not known then
+			l.report(ctx, r.branchID, protocol.BranchPhaseOneDone, l.branchData())
+		}
 		return r.branchID, r.err
 	}
 	l.DropEarly(ctx)
 	return l.register(ctx, keys)
 }
 
-func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
-	scope := l.tx.Scope()
+// onlyLocks reports whether the branch has changed nothing, and would count as an orphan if its call were to fail.
+func (l *Locker) onlyLocks() bool { return l.tx.Scope().Caller.OwesReceipt() && l.journal.Unchanged() }
+
+func (l *Locker) branchData() string {
 	data := l.source.BranchData
-	if scope.Caller.Checked() {
+	if l.tx.Scope().Caller.Checked() {
 		data = ext.BranchChecked.AddTo(data)
 	}
+	if l.onlyLocks() {
+		data = ext.BranchUnchanged.AddTo(data)
+	}
+	return data
+}
+
+func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err error) {
+	scope := l.tx.Scope()
+	data := l.branchData()
 	err = l.askUnderLock(ctx, scope.XID, keys, func(wait time.Duration) (err error) {
 		id, err = l.source.Coordinator.RegisterBranch(ctx, rm.Registration{
 			XID: scope.XID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID,
@@ -51,14 +65,19 @@ func (l *Locker) register(ctx context.Context, keys lockkey.Set) (id int64, err 
 // ReportFailed tells the coordinator that a branch has changed nothing. That only saves work: without the report, the
 // rollback finds no record.
 func (l *Locker) ReportFailed(ctx context.Context, branchID int64) {
+	l.report(ctx, branchID, protocol.BranchPhaseOneFailed, "")
+}
+
+// report also replaces the branch's application data, unless data is empty.
+func (l *Locker) report(ctx context.Context, branchID int64, status protocol.BranchStatus, data string) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), config.CleanupWait)
 	defer cancel()
 	err := l.source.Coordinator.ReportBranch(ctx, rm.Report{
-		Branch: rm.Branch{XID: l.xid(), ID: branchID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID},
-		Status: protocol.BranchPhaseOneFailed,
+		Branch: rm.Branch{XID: l.xid(), ID: branchID, Type: protocol.TypeAT, ResourceID: l.source.ResourceID, ApplicationData: data},
+		Status: status,
 	})
 	if err != nil {
-		l.source.Log.Warn("a failed branch could not be reported", "xid", l.xid(), "branch", branchID, "err", err)
+		l.source.Log.Warn("a branch that has changed nothing could not be reported", "xid", l.xid(), "branch", branchID, "err", err)
 	}
 }
 

@@ -1,0 +1,33 @@
+package sqlparse
+
+import (
+	"slices"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// AssignsNothing reports whether a text begins with an UPDATE that gives each column its own value, as in SET n = n.
+func AssignsNothing(d schema.Dialect, sql string) bool {
+	s, err := scanScript(d, 0, sql)
+	if err != nil || !s.word(0, "UPDATE") {
+		return false
+	}
+	i := 1
+	for i < len(s.tokens) && !(s.word(i, "SET") && s.tokens[i].depth == 0) {
+		i++
+	}
+	for s.assignsItself(i + 1) {
+		i += 4
+		if !s.punct(i, ',') {
+			ends := []string{"WHERE", "ORDER", "LIMIT", "RETURNING"}
+			return i == len(s.tokens) || s.punct(i, ';') || slices.ContainsFunc(ends, func(word string) bool { return s.word(i, word) })
+		}
+	}
+	return false
+}
+
+// assignsItself reports whether the tokens from i on are "column = column".
+func (s *source) assignsItself(i int) bool {
+	_, named := s.name(i)
+	return named && s.punct(i+1, '=') && i+2 < len(s.tokens) && s.text(i) == s.text(i+2)
+}
