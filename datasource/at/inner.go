@@ -109,11 +109,29 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
+	if cmd.MaxRows > 0 {
+		rows = &boundedRows{&wrap.OwnedRows{Rows: rows}, cmd.MaxRows}
+	}
 	var buffered bufferedRows
 	if buffered.KeptRows, result.Extra, err = wrap.Keep(rows, cmd.Extra); err == nil && len(buffered.Columns())+cmd.Extra > 0 {
 		result.Rows = buffered
 	}
 	return result, err
+}
+
+// boundedRows fail if there are more than left.
+type boundedRows struct {
+	*wrap.OwnedRows
+	left int
+}
+
+func (r *boundedRows) Next(dest []driver.Value) error {
+	err := r.OwnedRows.Next(dest)
+	r.left--
+	if err == nil && r.left < 0 {
+		return exec.ErrTooManyRows
+	}
+	return err
 }
 
 type bufferedRows struct{ *wrap.KeptRows }

@@ -23,6 +23,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
 	"github.com/qiao-tx/qiao/datasource/internal/undolog"
 	"github.com/qiao-tx/qiao/datasource/meta"
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -82,13 +83,16 @@ func newResource(inner driver.Connector, given Config) (*Resource, error) {
 func resourceOf(inner driver.Connector, d dialect.Dialect, given Config) *Resource {
 	cfg := given.withDefaults()
 	d.Tables().AcceptTriggers(cfg.TrustedTriggers)
+	safeguards := capability.Safeguards(cfg.Coordinator) &^ cfg.Without
+	presetReads := safeguards.Has(preset.LockedReads) && cfg.Isolation == LockWrites
 	source := &exec.Source{Config: exec.Config{
 		Dialect: d, Coordinator: cfg.Coordinator, Log: cfg.Log, GlobalLocks: cfg.GlobalLocks, Watch: new(poolwatch.Watch),
 		Optional:   capability.Of(cfg.Coordinator),
 		Warnings:   cmp.Or(given.Log, slog.Default()),
 		EmptyLocks: image.Locks{Zone: cfg.JavaZone, Capitals: cfg.SeataGo},
 		LockWait:   cfg.LockWait, HoldWait: cfg.HoldWait, LockPoll: cfg.LockPoll, QueueWait: cmp.Or(max(given.HoldWait, 0), cfg.LockWait),
-		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads,
+		BareDeadlockErrors: cfg.BareDeadlockErrors, LockReads: cfg.Isolation == LockReads || presetReads,
+		PresetReads: presetReads, DecidedAnswers: safeguards.Has(preset.DecidedAnswers),
 		// It is not synced: a migration that other nodes have committed may wait for the transaction that asks.
 		Side: sidepool.New(inner, d, sidepool.Options{BusyWait: cfg.BusyWait, Poll: cfg.LockPoll}),
 	}}

@@ -117,7 +117,7 @@ func (co *checkout) nextResult(ctx context.Context, answers pgx.BatchResults, cm
 	if rows, err = answers.Query(); err != nil {
 		return exec.Result{}, err
 	}
-	return buffer(rows, cmd.Extra)
+	return buffer(rows, cmd)
 }
 
 // connBatch notifies its connection when it is closed.

@@ -28,12 +28,15 @@ type bufferedRows struct {
 }
 
 // buffer reads all rows, and splits off the trailing columns that are AT's.
-func buffer(rows pgx.Rows, extra int) (result exec.Result, err error) {
+func buffer(rows pgx.Rows, cmd exec.Command) (result exec.Result, err error) {
 	defer rows.Close()
 	fields := rows.FieldDescriptions()
-	visible := max(len(fields)-extra, 0) // a failed query has no fields
+	visible := max(len(fields)-cmd.Extra, 0) // a failed query has no fields
 	b := &bufferedRows{fields: slices.Clone(fields[:visible])}
 	for rows.Next() {
+		if cmd.MaxRows > 0 && len(b.rest) == cmd.MaxRows {
+			return exec.Result{}, exec.ErrTooManyRows
+		}
 		own, err := plainValues(rows, visible)
 		if err != nil {
 			return result, err

@@ -52,7 +52,7 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
-	return buffer(rows, cmd.Extra)
+	return buffer(rows, cmd)
 }
 
 // summary is an exec.Summary with the server's own command tag.

@@ -15,6 +15,8 @@ type Reads struct {
 	// Text is the query without its own locking clause, which is Lock. Where a subquery needs such a clause to see
 	// current rows, it has one.
 	Text, Lock string
+	// PlainText is Text without those added clauses.
+	PlainText string
 	// Nested means that only subqueries name tables.
 	Nested bool
 	// Refusal says why its rows cannot be found. Only the Tables of the Selects are valid then.
@@ -30,6 +32,8 @@ type Select struct {
 	Keys   *Statement
 	Inline bool
 	Params []int
+	// PlainKeys is Keys without the locking clauses that were added to subqueries.
+	PlainKeys *Statement
 }
 
 const remedySplit = "read each table with a query of its own, or join them"
@@ -60,6 +64,13 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 	}
 	for _, b := range r.blocks {
 		r.Selects = append(r.Selects, r.describe(b, lock))
+	}
+	r.added = nil
+	if !r.writes {
+		r.PlainText = r.without(span{0, len(src.tokens)}, lock)
+	}
+	for i, b := range r.blocks {
+		r.Selects[i].PlainKeys = r.describe(b, lock).Keys
 	}
 	return &r.Reads, nil
 }

@@ -200,22 +200,32 @@ var queries = []struct{ text, locks, drivers string }{
 	{"SET @n = (SELECT n FROM account WHERE id = 1)", refused, "mysql"},
 }
 
+// createFunctions makes those that the queries call.
+func (b *bank) createFunctions(t *testing.T) {
+	if form := map[string]string{"mysql": "READS SQL DATA RETURN %s", "pgx": "STABLE LANGUAGE sql AS 'SELECT %s'"}[b.driver]; form != "" {
+		for _, f := range [][2]string{{"twice(x INT)", "2 * x"}, {"richest()", "(SELECT MAX(n) FROM account)"}, {"wrapped()", "richest()"}} {
+			run(t.Context(), t, b.usual, fmt.Sprintf("CREATE FUNCTION %s RETURNS INT "+form, f[0], f[1]))
+		}
+	}
+}
+
+func (b *bank) withArguments(text string) (string, []any) {
+	args := []any{1, 2}[:strings.Count(text, "?")]
+	if b.driver == "pgx" {
+		text = strings.Replace(strings.Replace(text, "?", "$1", 1), "?", "$2", 1)
+	}
+	return text, args
+}
+
 // A query gives the result that it gives without LockReads, and locks its rows once, however it is run.
 func TestQueriesLockTheirRows(t *testing.T) {
 	inEachBank(t, func(t *testing.T, b *bank) {
-		if form := map[string]string{"mysql": "READS SQL DATA RETURN %s", "pgx": "STABLE LANGUAGE sql AS 'SELECT %s'"}[b.driver]; form != "" {
-			for _, f := range [][2]string{{"twice(x INT)", "2 * x"}, {"richest()", "(SELECT MAX(n) FROM account)"}, {"wrapped()", "richest()"}} {
-				run(t.Context(), t, b.usual, fmt.Sprintf("CREATE FUNCTION %s RETURNS INT "+form, f[0], f[1]))
-			}
-		}
+		b.createFunctions(t)
 		for _, q := range queries {
 			if q.drivers != "" && !strings.Contains(q.drivers, b.driver) {
 				continue
 			}
-			text, args := q.text, []any{1, 2}[:strings.Count(q.text, "?")]
-			if b.driver == "pgx" {
-				text = strings.Replace(strings.Replace(text, "?", "$1", 1), "?", "$2", 1)
-			}
+			text, args := b.withArguments(q.text)
 			ctx, end := b.begin(t)
 			want := resultOf(b.usual.QueryContext(ctx, text, args...))
 			assert.Equal(t, want, resultOf(b.db.QueryContext(datasource.AllowDirty(ctx), text, args...)), text)

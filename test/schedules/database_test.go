@@ -52,6 +52,8 @@ var (
 type settings struct {
 	// otherDefault makes the server's second level the default of its sessions.
 	otherDefault, lockReads, counters, scripts, native bool
+	// preset takes lockReads from the client's preset, along with DecidedAnswers.
+	preset bool
 	// sharedStore has the coordinator answer as a node that shares its store with others.
 	sharedStore bool
 }
@@ -225,12 +227,17 @@ func (d *database) serviceWith(with settings) *service {
 	}
 	d.closeService()
 	quiet := slog.New(slog.DiscardHandler)
-	c, err := client.Open(d.t.Context(), client.Config{Addresses: []string{d.coordinatorAddress}, ApplicationID: "shop", Logger: quiet})
+	cfg := client.Config{Addresses: []string{d.coordinatorAddress}, ApplicationID: "shop", Logger: quiet}
+	if with.preset {
+		cfg.Preset = 1
+		cfg.Without = ^(client.LockedReads | client.DecidedAnswers)
+	}
+	c, err := client.Open(d.t.Context(), cfg)
 	require.NoError(d.t, err)
 	s := &service{settings: with, client: c, coordinator: &coordinator{Coordinator: c.RM(), sharedStore: with.sharedStore}}
 	d.service = s
 	config := datasource.Config{Driver: d.server.driver, DSN: d.dsnWith(with), LockWait: patience, Log: quiet}
-	if with.lockReads {
+	if with.lockReads && !with.preset {
 		config.Isolation = datasource.LockReads
 	}
 	if with.counters {

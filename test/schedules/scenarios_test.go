@@ -3,6 +3,7 @@ package schedules
 import (
 	"database/sql"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -48,6 +49,7 @@ func (sc *scenario) String() string {
 	}{
 		{sc.levelByBeginTx, "by BeginTx"}, {sc.setup == noRow, "no row"}, {sc.settings.lockReads, "LockReads"},
 		{sc.settings.counters, "counters"}, {sc.settings.native, "batches"}, {sc.settings.sharedStore, "shared store"},
+		{sc.settings.preset, "preset"},
 	} {
 		if option.set {
 			parts = append(parts, option.name)
@@ -119,6 +121,23 @@ func generated(s *server) (all []*scenario) {
 		}
 	}
 	return all
+}
+
+// underPreset repeats the scenarios in which a plain query meets a holder, since a preset locks its rows in other ways.
+func underPreset(s *server) (all []*scenario) {
+	for _, holder := range []string{"insert", "update", "delete"} {
+		for _, other := range kindsOf(s) {
+			if !other.isPlainRead() {
+				continue
+			}
+			for _, by := range []*addressing{byKey, byUnique} {
+				sc := pair(s.kind(holder), other, by, 0)
+				sc.settings.preset = true
+				all = append(all, inEachShape(s, sc)...)
+			}
+		}
+	}
+	return slices.DeleteFunc(all, func(sc *scenario) bool { return sc.settings.counters }) // whose rows it does not lock
 }
 
 // inEachShape returns a pair at both levels in each shape, with counters, in the batches of the native pool, and with a

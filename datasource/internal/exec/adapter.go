@@ -35,6 +35,9 @@ const (
 // ErrRowsMoved means that a statement changed other rows than its images show.
 var ErrRowsMoved = journal.ErrRowsMoved
 
+// ErrTooManyRows means that a result exceeds Command.MaxRows.
+var ErrTooManyRows = session.ErrTooManyRows
+
 // IsPlain reports whether a text is a single statement that changes no setting.
 func IsPlain(d schema.Dialect, query string) bool { return session.IsPlain(d, query) }
 

@@ -119,6 +119,9 @@ func (c *Conn) execute(ctx context.Context, scope Scope, r Request, fetch sessio
 func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strategy.Call, calls schemacheck.Calls, err error) {
 	call = strategy.Call{Request: r, Fetch: session.Buffer}
 	call.LocksReads, err = c.mustLock(ctx, scope, r.Parsed)
+	if call.LocksReads && c.source.PresetReads {
+		call.LocksReads, err = c.canLock(ctx, r, err)
+	}
 	if err != nil {
 		return call, calls, strategy.ExplainRead(c.dialect, err)
 	}
@@ -143,9 +146,14 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 	case !plan.Protected(st) && !call.LocksReads:
 		return c.session.Run(ctx, call.Request.Command(call.Fetch))
 	}
-	// Rows are buffered, so the caller can update each on another connection while it reads, as on the plain driver.
-	call.Fetch = session.Buffer
-	err = c.autocommit(ctx, txstate.AutocommitStatement, scope, func(tx *Tx) (err error) {
+	kind := txstate.AutocommitStatement
+	if c.source.PresetReads && !plan.Protected(call.Request.Parsed) && mayRunTwice(call.Request.Parsed) {
+		kind = txstate.AutocommitQuery
+	} else {
+		// Rows are buffered, so the caller can update each on another connection while it reads, as on the plain driver.
+		call.Fetch = session.Buffer
+	}
+	err = c.autocommit(ctx, kind, scope, func(tx *Tx) (err error) {
 		result, err = tx.execute(ctx, call)
 		return err
 	})

@@ -25,7 +25,7 @@ func (c *Conn) advise(ctx context.Context, query string, err error) error {
 	case scope.LocksOnly:
 		return fmt.Errorf("the global locks of the statement's rows cannot be checked: %w; "+
 			"or pass a context of datasource.WithoutGlobalLocks: the statement then runs without regard to global locks", err)
-	case c.caps.XA && !c.source.OnlyAT && !c.source.LockReads && !c.session.EndsTransaction(query): // which no branch under XA may do either
+	case c.caps.XA && !c.source.OnlyAT && (!c.source.LockReads || c.source.PresetReads) && !c.session.EndsTransaction(query): // which no branch under XA may do either
 		return fmt.Errorf("%w; or run the local transaction under XA, with Config.AlsoXA in datasource.Open and a context of datasource.WithXA "+
 			"(triggers and routines also need its option NoIsolation, and rows that no AT branch changes)", err)
 	}

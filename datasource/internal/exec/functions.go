@@ -59,8 +59,11 @@ func (t *Tx) executeReadOnly(ctx context.Context, d dialect.ReadOnlyRunner, call
 	if err := t.usable(); err != nil {
 		return Result{}, err
 	}
-	if call.LocksReads {
+	if call.LocksReads && !t.conn.source.PresetReads {
 		return Result{}, refusal
+	}
+	if call.LocksReads {
+		t.conn.warnUnlocked(ctx, call.Request, refusal)
 	}
 	t.state.Use()
 	s := &t.conn.session

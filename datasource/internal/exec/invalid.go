@@ -54,7 +54,7 @@ func blamesStatement(err error) bool {
 
 // withoutAbort returns the error of a check, and keeps it from aborting the transaction. It is nil if that is impossible.
 func (c *Conn) withoutAbort(ctx context.Context, check func() error) (verdict error) {
-	if c.tx == nil || !c.caps.ErrorAborts {
+	if c.tx == nil || c.tx.state.Bare() || !c.caps.ErrorAborts {
 		return check()
 	}
 	checkpoint, err := c.tx.newAttempt().Mark(ctx, "qiao_check")

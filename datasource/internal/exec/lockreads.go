@@ -13,21 +13,21 @@ import (
 
 var errReadOnly = errors.New("cannot change rows in a read-only transaction")
 
-// locksReads reports whether the transaction's queries lock their rows, unless their own contexts say otherwise.
-func (t *Tx) locksReads() bool {
-	return t.conn.source.LockReads && t.state.Scope().XID != "" && !t.allowsDirty
+// hidesReadOnly reports whether ReadOnly is left to the executor, because the server would refuse the locking clauses of queries.
+func (t *Tx) hidesReadOnly() bool {
+	s := t.conn.source
+	return t.options.ReadOnly && s.LockReads && !s.PresetReads && t.state.Scope().XID != "" && !t.allowsDirty
 }
 
-// driverOptions leaves ReadOnly to the executor where the server would refuse the locking clauses of queries.
 func (t *Tx) driverOptions() TxOptions {
 	o := t.options
-	o.ReadOnly = o.ReadOnly && !t.locksReads()
+	o.ReadOnly = o.ReadOnly && !t.hidesReadOnly()
 	return o
 }
 
 // mustLock reports whether a statement has to lock the rows that it reads, and refuses one that cannot.
 func (c *Conn) mustLock(ctx context.Context, scope Scope, st *sqlparse.Statement) (bool, error) {
-	if c.tx != nil && c.tx.options.ReadOnly && c.tx.locksReads() && plan.Writes(st) {
+	if c.tx != nil && c.tx.hidesReadOnly() && plan.Writes(st) {
 		return false, errReadOnly
 	}
 	if st.Reads == nil || scope.XID == "" || sqlctx.AllowsDirty(ctx) || sqlctx.IsBookkeeping(ctx) ||

@@ -37,6 +37,7 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	}
 	whole := &sqlparse.Statement{Kind: sqlparse.Local}
 	protected := false
+	var queries []Request
 	for i, text := range texts {
 		st, err := c.parse(text)
 		if err != nil {
@@ -46,7 +47,10 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 			return nil, sqlparse.Refuse("SET sql_mode beside other statements in one text", "run it by itself")
 		}
 		locks, err := c.mustLock(ctx, scope, st)
-		if err != nil {
+		if locks && c.source.PresetReads { // some drivers run a text whole that could not be split
+			queries = append(queries, Request{SQL: text, Parsed: st})
+			locks = false
+		} else if err != nil {
 			return nil, fmt.Errorf("statement %d of the text: %w", i+1, strategy.ExplainRead(c.dialect, err))
 		}
 		protected = protected || locks || plan.Protected(st) || st.Savepoint.Verb != 0
@@ -55,6 +59,9 @@ func (c *Conn) split(ctx context.Context, scope Scope, r Request) (script []Requ
 	}
 	r.Parsed = whole
 	if !protected {
+		for _, query := range queries {
+			c.warnUnlocked(ctx, query, errSeveralQueries)
+		}
 		return []Request{r}, nil
 	}
 	return script, c.distribute(ctx, script, r.Args)

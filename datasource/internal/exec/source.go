@@ -17,6 +17,7 @@ type Source struct {
 	schemas     schemacheck.Cache
 	locks       rowlock.Shared
 	slowHolders answer.SlowHolders
+	warned      warnedQueries
 }
 
 // forgetSchema drops all that is cached of the catalogue.

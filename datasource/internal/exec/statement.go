@@ -29,7 +29,12 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	err := t.run(ctx, func(a *attempt.Attempt, stepwise bool) (retry.Failure, error) {
 		call.Request.Stepwise = call.Request.Stepwise || stepwise
 		s = statement{tx: t, step: strategy.NewStep(t.strategyEnv(a), call)}
-		err := s.try(ctx)
+		var err error
+		if call.LocksReads && t.conn.source.PresetReads {
+			err = s.tryPreset(ctx, a, call)
+		} else {
+			err = s.try(ctx)
+		}
 		t.conn.session.TakeChecks()
 		if err == nil {
 			s.releaseUnmatched(ctx, earlierGrants)
@@ -65,6 +70,12 @@ func (s *statement) try(ctx context.Context) (err error) {
 			return strategy.ExplainRead(t.conn.dialect, err)
 		}
 	}
+	return s.planAndRun(ctx)
+}
+
+// planAndRun is try without the locks of queries.
+func (s *statement) planAndRun(ctx context.Context) error {
+	t := s.tx
 	if err := s.step.MakePlan(ctx); err != nil {
 		return err
 	}

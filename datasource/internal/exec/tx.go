@@ -96,6 +96,9 @@ func (t *Tx) open(ctx context.Context) error {
 		c.session.DoubtPath()
 	}
 	switch {
+	case t.state.Bare():
+		t.inner = noTx
+		return nil
 	case t.locksDatabase():
 		t.inner = textTx(func(statement string) error {
 			return c.source.Side.ExecWhenFree(context.WithoutCancel(ctx), &c.session, statement) // COMMIT waits for readers
@@ -140,7 +143,7 @@ func (t *Tx) join(ctx context.Context) error {
 			return err
 		}
 		return t.state.Reset(t.open(ctx))
-	case t.options.ReadOnly && t.locksReads():
+	case t.hidesReadOnly():
 		return t.restart(noWait)
 	}
 	return t.state.Cause()

@@ -68,13 +68,15 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 		id := d.identity()
 		if reason, ok := a.accepted[id]; ok {
 			delete(a.unconfirmed, id)
-			return a.warn(ctx, d, reason)
+			return a.undecided(ctx, d, reason)
 		}
 	}
 	read := reader{a.tx, d.step, afterStatement}
 	seen := a.seenSince(ctx, d, how)
 	if how == afterEnd {
 		read.stage = afterTransaction
+	} else if d.step.Unlocked && a.conn.LocksGaps(ctx) { // a search in the transaction would lock the gap that the query has spared
+		read.stage = beforeStatement
 	}
 	for waited := false; ; {
 		w, err := a.askFor(ctx, d, read)
@@ -99,7 +101,7 @@ func (a *Checker) check(ctx context.Context, d *dependency, how rerun) error {
 		case w.proves(seen), a.pins(ctx, d, how):
 			return nil
 		case !a.mayRecheck(w):
-			return a.warn(ctx, d, errors.New("its rows keep being rolled back"))
+			return a.undecided(ctx, d, errors.New("its rows keep being rolled back"))
 		}
 		seen = time.Now()
 		switch found, err := d.recheck(ctx, read); {
@@ -146,7 +148,11 @@ func (a *Checker) judge(ctx context.Context, w *decisionWait, found finding, wai
 	case found == otherAnswer && metHolder:
 		return a.conflict(w, &rm.LockConflict{Message: "its holder has just taken back what the statement saw"})
 	}
-	return a.warn(ctx, w.dependency, errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile"))
+	reason := errors.New("the statement cannot run again, and its rows may have been rolled back meanwhile")
+	if !metHolder {
+		return a.warn(ctx, w.dependency, reason)
+	}
+	return a.undecided(ctx, w.dependency, reason)
 }
 
 // hasCleanSnapshot reports whether the statement has read a snapshot in which no other transaction has an undo record of
@@ -162,7 +168,7 @@ func (a *Checker) hasCleanSnapshot(ctx context.Context, w *decisionWait) bool {
 // pins reports whether the transaction's locks in the database have kept the rows as the statement saw them.
 func (a *Checker) pins(ctx context.Context, d *dependency, how rerun) bool {
 	caps := d.step.Session.Caps
-	return how != afterEnd && (!caps.RowLocks || caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx)))
+	return how != afterEnd && !d.step.Unlocked && (!caps.RowLocks || caps.ScanLocks && (d.on == existence || a.conn.LocksGaps(ctx)))
 }
 
 // await waits with whatever locks the transaction has. If these keep the holder from rolling back, waiting cannot correct
@@ -173,7 +179,7 @@ func (a *Checker) await(ctx context.Context, w *decisionWait, how rerun) error {
 	switch {
 	case how == afterEnd:
 		return w.await(ctx, limit, limit, true)
-	case w.read.aborted(): // which has released its locks
+	case w.read.aborted(), w.step.Unlocked: // which has released its locks, or taken none
 		return w.await(ctx, limit, limit, false)
 	case caps.ErrorAborts: // PostgreSQL locks a row that it misses only after it has waited for it
 		return w.await(ctx, limit, rollbackWait, false)
@@ -197,7 +203,7 @@ func (a *Checker) timeLeft(d *dependency) time.Duration {
 func (a *Checker) restartAndAwait(ctx context.Context, w *decisionWait, seen time.Time) error {
 	limit := a.timeLeft(w.dependency)
 	if limit <= 0 || w.waitedInVain(ctx) {
-		return a.warn(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
+		return a.undecided(ctx, w.dependency, fmt.Errorf("its wait has run out: %w", w.obstacle))
 	}
 	return &Undecided{func() error {
 		err := w.await(ctx, limit, limit, true)
@@ -221,11 +227,24 @@ func (a *Checker) giveUp(ctx context.Context, w *decisionWait, how rerun) error 
 	if how != afterEnd && w.holderRollsBack() && w.inspected[w.holder().Holder] {
 		return a.conflict(w, w.holder())
 	}
-	return a.warn(ctx, w.dependency, w.obstacle)
+	return a.undecided(ctx, w.dependency, w.obstacle)
 }
 
 func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 	return fmt.Errorf("table %s: %w; roll the local transaction back, and run it again: %w", w.target.Table.Name, ErrWrong, conflict)
+}
+
+// undecided is warn where another transaction or a fault is in the way, so that a retry can succeed. Under DecidedAnswers
+// the statement fails instead. It does not for rows that cannot be read again, which may be so each time.
+func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) error {
+	if reason == nil || !a.conn.Source.DecidedAnswers || errors.Is(reason, errNoReader) {
+		return a.warn(ctx, d, reason)
+	}
+	if !errors.Is(reason, rm.ErrLockConflict) {
+		reason = &rm.LockConflict{Message: reason.Error()}
+	}
+	return fmt.Errorf("table %s: the statement's answer rests on a row that may be undecided; "+
+		"roll the local transaction back, and run it again: %w", d.target.Table.Name, reason)
 }
 
 // warn lets an answer stand without a proof, unless reason is nil.

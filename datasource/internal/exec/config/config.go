@@ -36,6 +36,10 @@ type Source struct {
 	BranchData string
 
 	GlobalLocks, LockReads, BareDeadlockErrors bool
+	// PresetReads means that LockReads comes from a preset, and must not stop a correct program.
+	PresetReads bool
+	// DecidedAnswers makes a statement fail whose wait for the holder of a row has not proved its answer.
+	DecidedAnswers bool
 	// OnlyAT means that the adapter cannot run branches under XA.
 	OnlyAT bool
 	// EmptyLocks has the settings by which lock keys are written.

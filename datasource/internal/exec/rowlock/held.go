@@ -21,6 +21,8 @@ const heldPerGeneration = 20_000
 type heldRows struct {
 	mu   sync.Mutex
 	rows aging.Map[heldRow, bool]
+	// branches counts those that Acquire has registered, by XID.
+	branches aging.Map[string, int]
 }
 
 type heldRow struct {
@@ -35,6 +37,7 @@ func (l *Locker) NoteHeld(keys lockkey.Set) {
 	defer h.mu.Unlock()
 	if h.rows.Young() > heldPerGeneration {
 		h.rows.Age()
+		h.branches.Age()
 	}
 	for row := range keys.Rows() {
 		h.rows.Put(heldRow{l.xid(), row}, true)
@@ -67,6 +70,22 @@ func (l *Locker) Acquire(ctx context.Context, keys lockkey.Set) error {
 	if err == nil {
 		l.source.Watch.Hold(r.XID, keys.String())
 		l.NoteHeld(keys)
+		l.countAcquired()
 	}
 	return err
+}
+
+func (l *Locker) countAcquired() {
+	h := &l.shared.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.branches.Put(l.xid(), h.branches.Get(l.xid())+1)
+}
+
+// Acquired counts the branches that Acquire has registered for the global transaction.
+func (l *Locker) Acquired() int {
+	h := &l.shared.held
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.branches.Get(l.xid())
 }

@@ -101,7 +101,12 @@ type Command struct {
 	Fetch   Fetch
 	// Extra counts the trailing result columns that are AT's. They are hidden from the application.
 	Extra int
+	// MaxRows, unless zero, bounds the rows that are buffered. One more fails the command with ErrTooManyRows.
+	MaxRows int
 }
+
+// ErrTooManyRows means that a result exceeds Command.MaxRows. The connection can go on.
+var ErrTooManyRows error = sqlparse.Refuse("a query of too many rows", "narrow its WHERE")
 
 // Result is the answer to a Command or a Request.
 type Result struct {

@@ -67,12 +67,23 @@ func (s *Step) LockReads(ctx context.Context, lookAhead LookAhead) (session.Resu
 	if len(selections) == 0 {
 		return direct(ctx, s)
 	}
+	if err := s.spareCounters(selections); err != nil {
+		return session.Result{}, err
+	}
 	s.Selections = selections
-	clause, locksAll := s.readClause(selections)
 	locks := s.Session.Source.EmptyLocks
+	if s.ReadMode == Reread {
+		return s.reread(ctx, &locks, lookAhead)
+	}
+	clause, locksAll := s.readClause(selections)
 	if clause == "" || s.Statement.Lock.Wait != sqlparse.SkipLocked {
 		if err := s.queueForRead(ctx, selections, &locks, locksAll, lookAhead); err != nil {
 			return session.Result{}, err
+		}
+	}
+	if s.ReadMode == LockIfFound {
+		if result, missed, err := s.runIfMissing(ctx); missed || err != nil {
+			return result, err
 		}
 	}
 	found := s.Session.Source.EmptyLocks
@@ -199,12 +210,15 @@ func (s *Step) runRead(ctx context.Context, selections []*Selection, clause stri
 	var out outcome
 	if i := slices.IndexFunc(selections, func(sel *Selection) bool { return sel.Inline }); i >= 0 {
 		sel := selections[i]
-		locking := *selections[i].Keys
+		locking := *sel.keys()
 		locking.Tail += clause
 		sel.Statement = &locking
 		out, sel.Rows, err = runReturningKeys(ctx, sel.Step)
 	} else if !plan.Writes(s.Statement) {
 		text := s.Statement.Reads.Text
+		if selections[0].Unlocked {
+			text = s.Statement.Reads.PlainText
+		}
 		if !s.Statement.Reads.Nested || s.Statement.Reads.Lock != "" { // MySQL refuses a second clause for one table
 			text += clause
 		}
@@ -231,7 +245,7 @@ func (sel *Selection) Find(ctx context.Context, read func(dialect.Statement) ([]
 	sel.Rows = make([]image.Image, len(sel.Targets))
 	for i, t := range sel.Targets {
 		columns := rowread.KeyColumns(t.Named())
-		text := sel.Keys.Head + sel.dialect.SelectList(t.Statement.Qualifier(), columns) + sel.Keys.Tail
+		text := sel.keys().Head + sel.dialect.SelectList(t.Statement.Qualifier(), columns) + sel.keys().Tail
 		query := dialect.Statement{SQL: text, Args: sel.Args}
 		if !sel.Inline {
 			query = sel.Build().Clause("", sqlparse.Expr{SQL: text, Params: sel.Params}).Text(fmt.Sprint(" LIMIT ", maxReadRows+1)).Statement

@@ -24,6 +24,9 @@ func (s *Step) send(ctx context.Context, cmd session.Command) (outcome, error) {
 }
 
 func (s *Step) sendAsIs(ctx context.Context, cmd session.Command) (outcome, error) {
+	if s.LocksReads && s.Session.Source.PresetReads && !plan.Writes(s.Statement) { // a larger result is streamed instead
+		cmd.MaxRows = maxReadRows
+	}
 	var result session.Result
 	written, err := s.counting(ctx, func() (err error) {
 		if plan.Writes(s.Statement) {

@@ -43,6 +43,10 @@ type Step struct {
 	Met image.Image
 	// Selections are its SELECTs under LockReads.
 	Selections []*Selection
+	// ReadMode is how these lock their rows.
+	ReadMode ReadMode
+	// Unlocked means that it is such a SELECT, and locks nothing in the database.
+	Unlocked bool
 
 	fetch    session.Fetch
 	dialect  dialect.Dialect

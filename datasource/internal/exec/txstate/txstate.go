@@ -28,6 +28,8 @@ const (
 	AutocommitCall
 	// AutocommitStatement is one of AT around a single statement.
 	AutocommitStatement
+	// AutocommitQuery is that for a query which needs no transaction in the database.
+	AutocommitQuery
 )
 
 // progress is what the application has seen of a transaction.
@@ -81,7 +83,10 @@ func (s *State) Scope() Scope { return s.scope }
 func (s *State) Implicit() bool { return s.kind != Explicit }
 
 // Single reports whether that call is one statement.
-func (s *State) Single() bool { return s.kind == AutocommitStatement }
+func (s *State) Single() bool { return s.kind == AutocommitStatement || s.Bare() }
+
+// Bare reports whether the database has no transaction for it.
+func (s *State) Bare() bool { return s.kind == AutocommitQuery }
 
 // Restartable reports whether the transaction can be rolled back and begun again without the application noticing.
 func (s *State) Restartable() bool { return s.progress == fresh }

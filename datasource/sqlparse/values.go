@@ -1,0 +1,39 @@
+package sqlparse
+
+import (
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+// WithoutValues returns a text for logs, without comments and with "?" for each literal, placeholder or list of them. So it
+// is the same for all runs of a statement, and shows no data. It is empty if the text cannot be scanned.
+func WithoutValues(d schema.Dialect, mode Mode, sql string) string {
+	s, err := scanScript(d, mode, sql)
+	if err != nil {
+		return ""
+	}
+	var b strings.Builder
+	for i, t := range s.tokens {
+		if s.isValue(i-2) && s.punct(i-1, ',') && s.isValue(i) || s.isValue(i-1) && s.punct(i, ',') && s.isValue(i+1) {
+			continue
+		}
+		if i > 0 && s.tokens[i-1].end < t.start {
+			b.WriteByte(' ')
+		}
+		if s.isValue(i) {
+			b.WriteByte('?')
+		} else {
+			b.WriteString(s.text(i))
+		}
+	}
+	return b.String()
+}
+
+func (s *source) isValue(i int) bool {
+	if i < 0 || i >= len(s.tokens) {
+		return false
+	}
+	kind := s.tokens[i].kind
+	return kind == tokenString || kind == tokenNumber || kind == tokenParam
+}
