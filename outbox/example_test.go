@@ -30,7 +30,7 @@ func Example() {
 	defer coordinator.Close()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
+		Preset: 1,
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -56,7 +56,7 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// Config configures a Manager. All fields are optional.
+// Config configures a Manager. All fields are optional. client.Config.Preset sets Checked, RollbackIfGone and
+// RollbackOnFailedCall.
 type Config struct {
 	// Timeout applies to transactions whose Options set none. Default DefaultTimeout.
 	Timeout time.Duration

@@ -37,6 +37,8 @@ type ledger struct {
 	add     carrytest.Func
 	entries func() int64
 	hazard  atomic.Value // the kind that was logged last
+	// logged gets a value when a hazard is logged.
+	logged chan struct{}
 }
 
 var loggedKind = regexp.MustCompile(`kind=(\S+)`)
@@ -44,12 +46,20 @@ var loggedKind = regexp.MustCompile(`kind=(\S+)`)
 func (l *ledger) Write(line []byte) (int, error) {
 	if m := loggedKind.FindSubmatch(line); m != nil {
 		l.hazard.Store(string(m[1]))
+		select {
+		case l.logged <- struct{}{}:
+		default:
+		}
 	}
 	return len(line), nil
 }
 
 func openLedger(t *testing.T, mode string, checked bool) *ledger {
-	l := new(ledger)
+	return openLedgerWith(t, mode, client.Config{TM: tm.Config{Checked: checked}})
+}
+
+func openLedgerWith(t *testing.T, mode string, settings client.Config) *ledger {
+	l := &ledger{logged: make(chan struct{}, 1)}
 	l.hazard.Store("")
 	cfg := datasource.Config{Driver: "sqlite", DSN: testenv.SQLite(t)}
 	if mode == "LockReads" {
@@ -59,8 +69,10 @@ func openLedger(t *testing.T, mode string, checked bool) *ledger {
 		cfg = datasource.Config{Driver: "mysql", DSN: testenv.MariaDB(t), Mode: datasource.XA}
 	}
 	var err error
-	l.app, err = client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "ledger",
-		TM: tm.Config{Checked: checked}, Logger: slog.New(slog.NewTextHandler(l, nil))})
+	settings.Addresses = []string{servertest.Start(t)}
+	settings.ApplicationID = "ledger"
+	settings.Logger = slog.New(slog.NewTextHandler(l, nil))
+	l.app, err = client.Open(t.Context(), settings)
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, l.app.Close(context.Background())) })
 	var n atomic.Int64

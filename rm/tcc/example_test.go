@@ -30,7 +30,7 @@ func ExampleRegister() {
 	defer coordinator.Close()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
+		Preset: 1,
 	})
 	if err != nil {
 		log.Fatal(err)

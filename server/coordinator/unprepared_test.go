@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 func TestCommitAfterAFailedXABranch(t *testing.T) {
@@ -27,5 +28,10 @@ func TestCommitAfterAFailedXABranch(t *testing.T) {
 		x, answer = commitAfter(protocol.BranchPhaseOneFailed)
 		require.Equal(t, protocol.StatusCommitted, answer)
 		require.Contains(t, log.String(), `xa-failure-rolls-back" xid=`+x)
+
+		x = b.begin(time.Minute)
+		b.ask(java, &protocol.BranchReport{XID: x, BranchID: b.register(x, protocol.TypeXA, "orders", ""), Status: protocol.BranchPhaseOneFailed})
+		b.askWith(ours, commitOf(x), ext.Commit{RollbackOnXAFailure: true}.Head())
+		require.Equal(t, protocol.StatusRollbacked, b.status(x), "as an initiator with the preset asks")
 	})
 }

@@ -146,7 +146,7 @@ func (o *order) work(ctx context.Context, r *run) error {
 		return errInjected
 	}
 	if n.fires(callerTimesOut) || n.fires(serverTimesOut) {
-		time.Sleep(2 * shortTimeout)
+		time.Sleep(2 * shortTimeout) // not every framework tells a handler of its time-out
 	}
 	r.completed.Store(true)
 	return nil

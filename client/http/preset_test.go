@@ -1,0 +1,275 @@
+package http_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	nethttp "net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	qiaohttp "github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+var (
+	withPreset  = client.Config{Preset: 1}
+	onlyChecked = client.Config{TM: tm.Config{Checked: true}}
+)
+
+// requireEntries waits for phase two.
+func (l *ledger) requireEntries(t *testing.T, want int64) {
+	t.Helper()
+	require.Eventually(t, func() bool { return l.entries() == want }, time.Minute, time.Millisecond)
+}
+
+func through(base nethttp.RoundTripper) nethttp.RoundTripper { return &qiaohttp.Transport{Base: base} }
+
+// abandoning returns a function that gives a call up once it has arrived, and falls back on add. The call goes on with
+// then, when the ledger has logged a hazard.
+func abandoning(t *testing.T, l *ledger, then carrytest.Func) carrytest.Func {
+	arrived := make(chan struct{})
+	slow := put(ours, listen(t, joined(handle(func(ctx context.Context) error {
+		close(arrived)
+		select {
+		case <-l.logged:
+		case <-time.After(5 * time.Second):
+			assert.Fail(t, "the running call was not reported")
+		}
+		return then(ctx)
+	}, "ok")))+"/take")
+	return func(ctx context.Context) error {
+		go func() { _ = slow(ctx) }()
+		<-arrived
+		return l.add(ctx)
+	}
+}
+
+func TestACallThatIsStillRunning(t *testing.T) {
+	opts := tm.Options{BusinessKey: "order-7"}
+	refuse := func(context.Context) error { return carrytest.ErrRefused }
+	for name, cfg := range map[string]client.Config{"checked": onlyChecked, "overridden": {Preset: 1, Without: client.FinishedCalls}} {
+		t.Run(name, func(t *testing.T) {
+			l := openLedgerWith(t, "AT", cfg)
+			require.NoError(t, l.app.TM().Run(t.Context(), opts, abandoning(t, l, l.add)))
+			assert.Equal(t, "running-call", l.hazard.Load())
+			l.requireEntries(t, 2)
+			require.NoError(t, l.app.TM().Run(t.Context(), opts, abandoning(t, l, refuse)))
+		})
+	}
+	t.Run("preset", func(t *testing.T) {
+		l := openLedgerWith(t, "AT", withPreset)
+		err := l.app.TM().Run(t.Context(), opts, abandoning(t, l, l.add))
+		require.ErrorIs(t, err, tm.ErrRollbackOnly)
+		assert.Regexp(t, `the call PUT \S+/take was still running.*"order-7"`, err)
+		l.requireEntries(t, 0)
+	})
+	t.Run("in a handler", func(t *testing.T) {
+		l := openLedgerWith(t, "AT", withPreset)
+		err := l.app.TM().Run(t.Context(), opts, put(ours, listen(t, joined(handle(abandoning(t, l, l.add), "ok")))))
+		require.ErrorContains(t, err, "/take was still running")
+		l.requireEntries(t, 0)
+	})
+}
+
+// The loser of a hedged read may not have returned yet.
+func TestACancelledCallIsNotRunning(t *testing.T) {
+	l := openLedgerWith(t, "TCC", withPreset)
+	sent, committing := make(chan struct{}), make(chan struct{})
+	slow := put(through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+		close(sent)
+		<-committing
+		time.Sleep(50 * time.Millisecond) // if the commit is slower, the test proves less
+		return nil, r.Context().Err()
+	})), "http://stock")
+	hook := tm.Hook{BeforeCommit: func(context.Context, tm.Info) { close(committing) }}
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Hooks: []tm.Hook{hook}}, func(ctx context.Context) error {
+		hedged, cancel := context.WithCancel(ctx)
+		defer cancel()
+		go func() { _ = slow(hedged) }()
+		<-sent
+		return l.add(ctx)
+	}))
+	assert.Empty(t, l.hazard.Load())
+}
+
+// once runs fn for the first request only, as a service does that keeps its idempotency records in memory.
+func once(fn carrytest.Func) carrytest.Func {
+	var done atomic.Bool
+	return func(ctx context.Context) error {
+		if done.Swap(true) {
+			return nil
+		}
+		return fn(ctx)
+	}
+}
+
+var keyed = roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+	r = r.Clone(r.Context())
+	r.Header.Set("Idempotency-Key", "order-7")
+	return ours.RoundTrip(r)
+})
+
+// conflictingOnce fails the first attempt after fn.
+func conflictingOnce(fn carrytest.Func) carrytest.Func {
+	conflict := once(func(context.Context) error { return tm.ErrLockConflict })
+	return func(ctx context.Context) error { return errors.Join(fn(ctx), conflict(ctx)) }
+}
+
+func TestARetryThatGetsAStoredReply(t *testing.T) {
+	type fn = carrytest.Func
+	retrying := func(call fn) fn {
+		return func(ctx context.Context) error {
+			if call(ctx) == nil {
+				return nil
+			}
+			return call(ctx)
+		}
+	}
+	for name, flow := range map[string]func(t *testing.T, add fn) fn{
+		"after a lost reply": func(t *testing.T, add fn) fn {
+			return retrying(put(keyed, listen(t, joined(losingFirstReply(once(add))))))
+		},
+		"without a key, after a repeated request": func(t *testing.T, add fn) fn {
+			return put(through(twice(nethttp.DefaultTransport)), listen(t, joined(handle(once(add), "ok"))))
+		},
+		"without a key, after a conflict": func(t *testing.T, add fn) fn {
+			return conflictingOnce(put(ours, listen(t, joined(handle(once(add), "ok")))))
+		},
+		"in the middle of a chain": func(t *testing.T, add fn) fn {
+			last := put(keyed, listen(t, joined(handle(once(add), "ok"))))
+			return conflictingOnce(put(ours, listen(t, joined(handle(func(ctx context.Context) error { return errors.Join(last(ctx), add(ctx)) }, "ok")))))
+		},
+		"with its receipt": func(t *testing.T, add fn) fn {
+			return conflictingOnce(put(ours, listen(t, caching(joined(handle(add, "ok"))))))
+		},
+	} {
+		t.Run(name+", checked", func(t *testing.T) {
+			l := openLedgerWith(t, "TCC", onlyChecked)
+			require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, flow(t, l.add)))
+			assert.Equal(t, "stored-reply", l.hazard.Load())
+		})
+		t.Run(name+", preset", func(t *testing.T) {
+			l := openLedgerWith(t, "TCC", withPreset)
+			require.ErrorContains(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 3}, flow(t, l.add)), "may be a stored one")
+			l.requireEntries(t, 0)
+		})
+	}
+}
+
+func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
+	l := openLedgerWith(t, "TCC", withPreset)
+	write := put(keyed, listen(t, joined(handle(l.add, "ok"))))
+	nothing := func(context.Context) error { return nil }
+	read := put(ours, listen(t, joined(handle(nothing, "ok"))))
+	cached := get(keyed, listen(t, caching(joined(handle(nothing, "ok")))))
+	thirdParty := put(keyed, listen(t, handle(nothing, "ok")))
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 1}, conflictingOnce(func(ctx context.Context) error {
+		return errors.Join(read(ctx), cached(ctx), thirdParty(ctx), write(ctx))
+	})))
+	assert.Empty(t, l.hazard.Load())
+	l.requireEntries(t, 1)
+}
+
+// buffering passes on whatever next has written as a complete reply, as nginx does with HTTP/1.0.
+func buffering(next nethttp.Handler) nethttp.HandlerFunc {
+	return func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		reply := httptest.NewRecorder()
+		defer func() {
+			_ = recover()
+			w.Header()["Qiao-Receipt"] = reply.Result().Header["Qiao-Receipt"]
+			w.WriteHeader(reply.Code)
+		}()
+		next.ServeHTTP(reply, r)
+	}
+}
+
+func streamingBehindAProxy(t *testing.T, then func(context.Context, nethttp.ResponseWriter)) carrytest.Func {
+	return put(ours, listen(t, buffering(joined(func(w nethttp.ResponseWriter, r *nethttp.Request) {
+		_, _ = io.WriteString(w, "ok")
+		w.(nethttp.Flusher).Flush()
+		then(r.Context(), w)
+	})))+"/take")
+}
+
+func TestAHandlerThatFailsAfterItsReplyBegan(t *testing.T) {
+	type fn = carrytest.Func
+	const orphan, failed = "orphan-branch", `/take"`
+	for name, s := range map[string]scenario{
+		"panic": {0, orphan, failed, func(t *testing.T, _ fn) fn {
+			return streamingBehindAProxy(t, func(context.Context, nethttp.ResponseWriter) { panic("broken") })
+		}},
+		"task": {1, orphan, failed, func(t *testing.T, add fn) fn {
+			return streamingBehindAProxy(t, func(ctx context.Context, _ nethttp.ResponseWriter) {
+				assert.NoError(t, tm.Go(ctx, func(ctx context.Context) error { return errors.Join(add(ctx), carrytest.ErrRefused) }))
+			})
+		}},
+		"a caller that sees it and falls back": {1, "", "", func(t *testing.T, add fn) fn {
+			call := put(ours, listen(t, joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+				w.(nethttp.Flusher).Flush()
+				panic(nethttp.ErrAbortHandler)
+			})))
+			return func(ctx context.Context) error {
+				assert.Error(t, call(ctx))
+				return add(ctx)
+			}
+		}},
+	} {
+		t.Run(name, func(t *testing.T) { s.run(t, "TCC") })
+	}
+}
+
+func TestAStatusAfterTheReplyBegan(t *testing.T) {
+	recovered := func(_ context.Context, w nethttp.ResponseWriter) { w.WriteHeader(nethttp.StatusInternalServerError) }
+	require.NoError(t, openLedgerWith(t, "TCC", onlyChecked).app.TM().Run(t.Context(), tm.Options{}, streamingBehindAProxy(t, recovered)))
+	err := openLedgerWith(t, "TCC", withPreset).app.TM().Run(t.Context(), tm.Options{}, streamingBehindAProxy(t, recovered))
+	require.ErrorIs(t, err, tm.ErrMismatch)
+}
+
+func TestTheCallsOfAStreamingHandlerAreCompared(t *testing.T) {
+	l := openLedgerWith(t, "AT", onlyChecked)
+	run := func(via nethttp.RoundTripper) error {
+		call := put(via, listen(t, joined(handle(l.add, "ok"))))
+		return l.app.TM().Run(t.Context(), tm.Options{BusinessKey: "order-7"},
+			streamingBehindAProxy(t, func(ctx context.Context, _ nethttp.ResponseWriter) { assert.NoError(t, call(ctx)) }))
+	}
+	require.NoError(t, run(ours))
+	err := run(through(twice(nethttp.DefaultTransport)))
+	require.ErrorIs(t, err, tm.ErrMismatch)
+	assert.Regexp(t, `branch \d+ of ledger:.* in table entry, behind the call "PUT \S+/take" \(business key "order-7"\)`, err)
+	l.requireEntries(t, 1)
+}
+
+func TestATaskAfterADeferredCancel(t *testing.T) {
+	run := func(t *testing.T, cfg client.Config, limit time.Duration, task carrytest.Func) error {
+		return openLedgerWith(t, "TCC", cfg).app.TM().Run(t.Context(), tm.Options{}, func(ctx context.Context) error {
+			cancelled := make(chan struct{})
+			defer close(cancelled)
+			ctx, cancel := context.WithTimeout(ctx, limit)
+			defer cancel()
+			return tm.Go(ctx, func(ctx context.Context) error {
+				<-cancelled
+				return task(ctx)
+			})
+		})
+	}
+	works := func(ctx context.Context) error { return ctx.Err() }
+	t.Run("goes on under the preset", func(t *testing.T) { require.NoError(t, run(t, withPreset, time.Minute, works)) })
+	t.Run("keeps its deadline", func(t *testing.T) {
+		err := run(t, withPreset, 10*time.Millisecond, func(ctx context.Context) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	})
+	t.Run("is told the remedy without it", func(t *testing.T) {
+		require.ErrorContains(t, run(t, onlyChecked, time.Minute, works), "set client.Config.Preset")
+	})
+}
