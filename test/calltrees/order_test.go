@@ -88,6 +88,10 @@ func (o *order) handle(ctx context.Context, n *node, reply func(string) error) e
 		return reply(stored)
 	}
 	r := o.begin(n)
+	if n.fires(panics) {
+		_ = reply(r.id)
+		panic(errInjected)
+	}
 	if n.route.streams {
 		return errors.Join(reply(r.id), o.execute(ctx, r))
 	}

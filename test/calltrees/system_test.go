@@ -26,7 +26,7 @@ func (r *route) canHave(f fault) bool {
 	switch f {
 	case serverTimesOut:
 		return r.hasTimeout
-	case cutReply:
+	case cutReply, panics:
 		return r.overHTTP
 	case repeated:
 		return r.overHTTP || !r.streams

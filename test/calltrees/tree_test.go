@@ -15,6 +15,7 @@ const (
 
 	failsEarly fault = "fails before its work"
 	failsLate  fault = "fails after its work"
+	panics     fault = "panics after it has written its reply"
 
 	lostReply fault = "its reply is lost"
 	cutReply  fault = "its reply is cut"
@@ -25,7 +26,7 @@ const (
 	abandoned      fault = "a breaker gives it up without cancelling it"
 )
 
-var faults = []fault{failsEarly, failsLate, lostReply, cutReply, repeated, callerTimesOut, serverTimesOut, abandoned}
+var faults = []fault{failsEarly, failsLate, panics, lostReply, cutReply, repeated, callerTimesOut, serverTimesOut, abandoned}
 
 // style is how a node runs its work.
 type style string

@@ -26,16 +26,8 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
 	r = w.watchForwarding(r)
 	before := maps.Clone(base.Header())
-	defer func() {
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		if !w.finished { // whoever recovers from the panic must find what the handler has written
-			_ = w.release()
-			w.finished = true
-		}
-	}()
 	receipt, err := in.Run(r.Context(), func() error {
-		next(w.withOptionalMethods(), r)
+		w.serve(next, r)
 		w.adoptReceipt()
 		w.checkAccepted(r)
 		return nil
@@ -61,6 +53,22 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	default:
 		_ = w.send(receipt)
 	}
+}
+
+// serve calls next. Whoever recovers from its panic must find what it has written, so that is passed on then. This
+// precedes the end of the scope, which revokes the receipt of such a reply.
+func (w *writer) serve(next http.HandlerFunc, r *http.Request) {
+	returned := false
+	defer func() {
+		if !returned {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			_ = w.release()
+			w.finished = true
+		}
+	}()
+	next(w.withOptionalMethods(), r)
+	returned = true
 }
 
 func setReceipt(header http.Header, key, receipt string) {
