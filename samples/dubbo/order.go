@@ -72,10 +72,7 @@ func run(ctx context.Context, out io.Writer, rpc, coordinator, dir string) (err 
 		return fmt.Errorf("--rpc %q: want dubbo or triple", rpc)
 	}
 	qiaodubbo.Register(qiaodubbo.Config{})
-	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{coordinator}, ApplicationID: "dubbo-sample",
-		TM: tm.Config{Checked: true},
-	})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "dubbo-sample", Preset: 1})
 	if err != nil {
 		return err
 	}
@@ -150,7 +147,7 @@ func create(ctx context.Context, path string, ddl []string) (*sql.DB, error) {
 
 // open returns a database whose statements take part in global transactions.
 func open(ctx context.Context, c rm.Coordinator, dir, name string) (*sql.DB, error) {
-	return datasource.Open(ctx, c, datasource.Config{Driver: "sqlite", DSN: dsn(filepath.Join(dir, name+".db")), Strict: datasource.StrictRefuse})
+	return datasource.Open(ctx, c, datasource.Config{Driver: "sqlite", DSN: dsn(filepath.Join(dir, name+".db"))})
 }
 
 // audit compares the three books: what was ordered has left the stock and brought points.

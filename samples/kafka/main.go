@@ -19,7 +19,6 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/outbox"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 type options struct {
@@ -69,10 +68,7 @@ func run(ctx context.Context, o options) (map[string][]string, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{o.coordinator}, ApplicationID: "orders",
-		TM: tm.Config{Checked: true},
-	})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{o.coordinator}, ApplicationID: "orders", Preset: 1})
 	if err != nil {
 		return nil, err
 	}

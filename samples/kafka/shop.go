@@ -44,7 +44,7 @@ func openOrders(ctx context.Context, c *client.Client, dir, topic string) (*orde
 		return nil, err
 	}
 	o := &orders{client: c, topic: topic}
-	if o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse}); err != nil {
+	if o.db, err = datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn}); err != nil {
 		return nil, err
 	}
 	if o.out, err = outbox.Open(ctx, o.db, "sqlite"); err != nil {

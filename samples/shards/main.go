@@ -19,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/server/servertest"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 const usage = `Usage: shards [--json] [DSN DSN]
@@ -60,10 +59,7 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 		return err
 	}
 	defer coordinator.Close()
-	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{coordinator.Address}, ApplicationID: "bank",
-		TM: tm.Config{Checked: true},
-	})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator.Address}, ApplicationID: "bank", Preset: 1})
 	if err != nil {
 		return err
 	}
@@ -74,7 +70,6 @@ func run(ctx context.Context, out io.Writer, asJSON bool, dsns []string) error {
 			_ = db.Close()
 		}
 	}()
-	cfg.Strict = datasource.StrictRefuse
 	for shard, dsn := range dsns {
 		cfg.DSN = dsn
 		if err := migrate(ctx, cfg, uint(shard)); err != nil {

@@ -67,11 +67,11 @@ func main() {
 	dsn := flag.String("dsn", "", "a database of MySQL or MariaDB with the table stock")
 	flag.Parse()
 	ctx := context.Background()
-	c, err := client.Open(ctx, client.Config{Addresses: []string{*coordinator}, ApplicationID: *name})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{*coordinator}, ApplicationID: *name, Preset: 1})
 	if err != nil {
 		log.Fatal(err)
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: *dsn, Strict: datasource.StrictRefuse})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: *dsn})
 	if err != nil {
 		log.Fatal(err)
 	}

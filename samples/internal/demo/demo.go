@@ -19,7 +19,6 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/server/servertest"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // Price is what one item costs.
@@ -88,15 +87,12 @@ func Run(ctx context.Context, out io.Writer, start Start) error {
 
 // Open connects to the coordinator, and fills three empty databases: there are 100 lamps, ann has 1000, carl nothing.
 func Open(ctx context.Context, coordinator, driver string, dsn func(name string) string) (*Env, error) {
-	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{coordinator}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
-	})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop", Preset: 1})
 	if err != nil {
 		return nil, err
 	}
 	open := func(name string, statements ...string) (db *sql.DB) {
-		cfg := datasource.Config{Driver: driver, DSN: dsn(name), Strict: datasource.StrictRefuse}
+		cfg := datasource.Config{Driver: driver, DSN: dsn(name)}
 		if err == nil {
 			err = migrate(ctx, cfg, statements)
 		}

@@ -26,10 +26,7 @@ func main() {
 
 // run sells a few things. The databases are files in the directory.
 func run(ctx context.Context, coordinator, dir string) error {
-	c, err := client.Open(ctx, client.Config{
-		Addresses: []string{coordinator}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
-	})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{coordinator}, ApplicationID: "shop", Preset: 1})
 	if err != nil {
 		return err
 	}
@@ -64,7 +61,7 @@ func open(ctx context.Context, c *client.Client, file string) (*gorm.DB, error) 
 	if err := createUndoTable(ctx, dsn); err != nil {
 		return nil, err
 	}
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	if err != nil {
 		return nil, err
 	}

@@ -25,8 +25,8 @@ func Open(ctx context.Context, c rm.Coordinator, mode service.Mode, dsn string) 
 	case service.TCC, service.Saga:
 		return sql.Open(driver, dsn)
 	case service.XA:
-		return datasource.Open(ctx, c, datasource.Config{Driver: driver, DSN: dsn, Mode: datasource.XA, Strict: datasource.StrictRefuse})
+		return datasource.Open(ctx, c, datasource.Config{Driver: driver, DSN: dsn, Mode: datasource.XA})
 	default:
-		return datasource.Open(ctx, c, datasource.Config{Driver: driver, DSN: dsn, Strict: datasource.StrictRefuse})
+		return datasource.Open(ctx, c, datasource.Config{Driver: driver, DSN: dsn})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 // Names are the services.
@@ -30,7 +29,7 @@ type Config struct {
 	Open OpenDatabase
 	// Peers are where the order service finds the others.
 	Peers Addresses
-	// Unchecked turns tm.Config.Checked off, as Seata's coordinator and older ones of Qiao require.
+	// Unchecked turns the preset's checked commits off, as Seata's coordinator and older ones of Qiao require.
 	Unchecked bool
 }
 
@@ -43,11 +42,15 @@ func Run(ctx context.Context, cfg Config, transport Transport) error {
 	if _, ok := Tables()[cfg.Name]; !ok {
 		return fmt.Errorf("%w: there is no service %q: want one of %v", ErrUsage, cfg.Name, Names)
 	}
-	c, err := client.Open(ctx, client.Config{
+	settings := client.Config{
 		Addresses:     strings.Split(cfg.Coordinator, ","),
 		ApplicationID: "shop-" + cfg.Name,
-		TM:            tm.Config{Checked: !cfg.Unchecked},
-	})
+		Preset:        1,
+	}
+	if cfg.Unchecked {
+		settings.Without = client.CheckedCommits
+	}
+	c, err := client.Open(ctx, settings)
 	if err != nil {
 		return err
 	}
