@@ -94,7 +94,7 @@ func Packages() []Package {
 			[]string{"server/lead", "storage/replica", "storage/journal/simdisk"}},
 		{"server/servertest", false, "runs a coordinator inside a test, as net/http/httptest does for a web server", []string{"server/internal/inprocess"}},
 		{"server/txtest", false, "tests that an application's flow is atomic: injects faults, and compares the tables",
-			[]string{"server/internal/inprocess", "internal/callfault"}},
+			[]string{"server/internal/inprocess", "internal/callfault", "internal/preset"}},
 		{"server/internal/inprocess", false, "the coordinator of these two, on a store in memory",
 			[]string{"server/api", "server/console", "server/gateway", "storage/memory"}},
 		{"server/backup", false, "writes all that a store holds into one file, and makes a store of it again", []string{"server/txn", "storage/move", "storage/replica"}},

@@ -58,7 +58,7 @@ func (in *injector) holdReply(ctx context.Context, name string) error {
 	}
 	held, release := context.WithTimeout(context.Background(), f.delay)
 	defer release()
-	in.update(func(o *observed) { o.held = &heldReply{held, release} })
+	in.update(func(o *observed) { o.held = &heldReply{held.Done(), release} })
 	select {
 	case <-ctx.Done():
 	case <-held.Done():
@@ -66,16 +66,25 @@ func (in *injector) holdReply(ctx context.Context, name string) error {
 	return ctx.Err()
 }
 
-// heldReply is the reply of a slow call. Its context ends when the caller gets it.
+// heldReply is the reply of a slow call.
 type heldReply struct {
-	ctx     context.Context
-	release context.CancelFunc
+	released <-chan struct{}
+	release  func()
+}
+
+func (h *heldReply) waits() bool {
+	select {
+	case <-h.released:
+		return false
+	default:
+		return true
+	}
 }
 
 // overtake notes that the flow does further work, perhaps while a reply is held. The caller holds in.mu.
 func (in *injector) overtake() {
 	h := in.seen.held
-	if h == nil || h.ctx.Err() != nil {
+	if h == nil || !h.waits() {
 		return
 	}
 	in.seen.overtaken = true
