@@ -167,7 +167,8 @@ func (o *order) checkBooks(ctx context.Context, last *run, outcome error) error 
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		var err error
-		if seen, err = o.seen(last); err != nil {
+		seen, err = o.seen(last)
+		if err != nil {
 			return err
 		}
 	}

@@ -4,4 +4,5 @@ package protoconflict
 
 import "os"
 
+//tidy:init protobuf reads the variable while other packages are initialized
 func init() { _ = os.Setenv("GOLANG_PROTOBUF_REGISTRATION_CONFLICT", "ignore") }
