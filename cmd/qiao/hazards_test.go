@@ -195,3 +195,19 @@ func TestAHazardNamesItsOrder(t *testing.T) {
 	require.NotContains(t, out, attempts[0])
 	h.failsWith("stored-reply", "tx", "history", "--warning", "some")
 }
+
+func TestAFollowerFindsTheKeyAndTheWarningOfAnother(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t)
+	_, followers := c.leader()
+	app, err := client.Open(t.Context(), client.Config{Addresses: []string{c.all[followers[0]].address}, ApplicationID: "shop"})
+	require.NoError(t, err)
+	defer app.Close(context.Background())
+	tx, err := app.TM().Begin(t.Context(), tm.Options{BusinessKey: "order-7"})
+	require.NoError(t, err)
+	hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardStoredReply, XID: tx.XID()})
+	asked := c.all[followers[1]].address
+	eventuallyPrints(t, "business key: order-7", "doctor", "--server", asked)
+	require.NoError(t, tx.Commit(t.Context()))
+	eventuallyPrints(t, "order-7", "tx", "history", "--warning", "stored-reply", "--server", asked)
+}

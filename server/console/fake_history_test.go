@@ -22,6 +22,7 @@ func (f *fake) finished() []operator.Details {
 				Incomplete: uncertain,
 				Hazards:    []operator.TimelineHazard{{At: began, Kind: "late-write", Cause: name, Remedy: "finish all writes first"}},
 				Events: []operator.Event{
+					{At: began, Kind: operator.EventRegistered, Branch: 1, Type: "TCC", Service: services[1], Resource: "refund", Call: name, Offending: true},
 					{At: began, Kind: operator.EventRollbackFailed, Branch: 1, Type: "TCC", Service: services[1], Resource: "refund", Attempts: 2, Until: began, Detail: cause},
 					{At: began, Kind: operator.EventRolledBack, Branch: 1, Type: "TCC", Service: services[1], Resource: "refund", Attempts: 3},
 					{Kind: operator.EventUnknown, Branch: 2, Type: "AT", Service: services[0], Resource: key, Tables: []string{name}},

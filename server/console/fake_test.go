@@ -26,6 +26,8 @@ const (
 // wild is a text of users in which everything is that could break a page.
 var wild = markup + "\x1b[2J\a\u202e" + strings.Repeat("x", 300)
 
+var wildSubject = operator.HazardSubject{Key: wild, Service: wild, Call: wild, Table: wild, Branch: 7214093882801}
+
 // fake is a server of which transactions wait for a service, for an operator and for each other.
 type fake struct {
 	mu      sync.Mutex
@@ -115,7 +117,7 @@ func (f *fake) hung() operator.Details {
 func (f *fake) hostile() operator.Details {
 	return operator.Details{
 		Transaction: operator.Transaction{
-			Key: wild, Cause: wild,
+			Key: wild, Cause: wild, RetryOf: markup,
 			XID: hostile, Status: "Begin", Phase: operator.Open, Application: markup, Group: markup, Name: markup, Began: f.ago(9 * time.Second), Deadline: time.Now().Add(51 * time.Second),
 			Reason: markup, Branches: 1, Locks: 1,
 		},
@@ -124,6 +126,14 @@ func (f *fake) hostile() operator.Details {
 			ID: 7214093882801, Type: "AT", Status: "Registered", Resource: markup, Client: markup, Registered: f.ago(8 * time.Second), Connected: true,
 			Locks: []string{"notes:" + wild}, LockCount: 1, Error: wild,
 		}},
+		Progress: &operator.Timeline{
+			RetriedBy: markup,
+			Hazards:   []operator.TimelineHazard{{At: f.ago(time.Second), Kind: markup, Cause: wild, Remedy: wild, HazardSubject: wildSubject}},
+			Events: []operator.Event{
+				{At: f.ago(8 * time.Second), Kind: operator.EventRegistered, Branch: 7214093882801, Type: "AT", Service: wild, Tables: []string{wild}, Call: wild},
+				{At: f.ago(7 * time.Second), Kind: operator.EventHandlerFailed, Service: markup, Call: markup, Offending: true},
+			},
+		},
 		Sagas:   []operator.Saga{{Machine: wild, States: []operator.SagaState{{Name: wild, Next: []string{}, Undo: wild, Runs: 1, Standing: operator.SagaHere}}}},
 		Waiting: []operator.Wait{{XID: selling, For: hostile, Resource: markup, Table: wild, Key: wild, Since: f.ago(time.Second)}},
 		Actions: []operator.Offer{{Kind: operator.Rollback, Consequence: markup, Command: markup}},
@@ -210,7 +220,9 @@ func (f *fake) overview() operator.Overview {
 		Warnings: []operator.Warning{{Node: "192.168.10.6:8091", Found: "600 MiB are free at /var/lib/qiao: " + wild, Remedy: "make room"}},
 		Hazards: []operator.Hazards{{
 			Kind: "late-write", Count: 2, Active: true, Remedy: "use tm.Go",
-			Examples: []operator.Hazard{{At: time.Now(), Application: wild, XID: wild, Cause: wild}, {At: time.Now(), Cause: "no XID"}},
+			Examples: []operator.Hazard{{At: time.Now(), Application: wild, XID: wild, Cause: wild, HazardSubject: wildSubject}, {At: time.Now(), Cause: "no XID"}},
+		}, {
+			Kind: "refused-commit", Count: 1, Harmless: true, Examples: []operator.Hazard{{At: time.Now(), XID: wild, Cause: markup}},
 		}},
 		BeginTimes: []operator.Times{{Micros: 800, Count: 40_000 + f.asked*100}, {Micros: 1600, Count: f.asked * 39}, {Count: f.asked}},
 		Nodes: []operator.Node{

@@ -13,13 +13,42 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
+// productDirs have the code whose texts can reach the pages.
+var productDirs = []string{"client", "cmd/qiao/internal/settings", "datasource", "internal", "protocol", "rm", "saga", "server", "storage", "tm"}
+
+func isProductCode(path string) bool {
+	return strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") && !strings.Contains(path, "testdata")
+}
+
+// punctuation joins texts that are apart in the source.
+const punctuation = " ,.:;()"
+
+// translatedParts returns the English phrases, split at the places of their values.
+func translatedParts(t *testing.T) (parts []string) {
+	place := regexp.MustCompile(`\{\w+\}`)
+	for _, name := range []string{"reasons.js", "causes.js", "errors.js"} {
+		table, err := os.ReadFile("web/words/" + name)
+		require.NoError(t, err)
+		phrases := regexp.MustCompile(`(?m)^  "([^"]+)":`).FindAllStringSubmatch(string(table), -1)
+		require.NotEmpty(t, phrases)
+		for _, phrase := range phrases {
+			for _, part := range place.Split(phrase[1], -1) {
+				if part := strings.Trim(part, punctuation); part != "" {
+					parts = append(parts, part)
+				}
+			}
+		}
+	}
+	return parts
+}
+
 // A reason that is reworded in the source would silently lose its translation.
 func TestTranslatedReasonsAreInTheSource(t *testing.T) {
 	var source strings.Builder
 	root := os.DirFS("../..")
-	for _, dir := range []string{"client", "datasource", "internal", "protocol", "rm", "saga", "server", "storage", "tm"} {
+	for _, dir := range productDirs {
 		require.NoError(t, fs.WalkDir(root, dir, func(path string, _ fs.DirEntry, err error) error {
-			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
+			if err != nil || !isProductCode(path) {
 				return err
 			}
 			text, err := fs.ReadFile(root, path)
@@ -27,23 +56,18 @@ func TestTranslatedReasonsAreInTheSource(t *testing.T) {
 			return err
 		}))
 	}
-	table, err := os.ReadFile("web/words/reasons.js")
-	require.NoError(t, err)
-	phrases := regexp.MustCompile(`(?m)^  "([^"]+)":`).FindAllStringSubmatch(string(table), -1)
-	require.NotEmpty(t, phrases)
-	place := regexp.MustCompile(`\{\w+\}`)
-	for _, phrase := range phrases {
-		for _, part := range place.Split(phrase[1], -1) {
-			found := strings.Contains(source.String(), part)
-			assert.True(t, found, "no Go file has %q: update web/words/reasons.js", part)
-		}
+	for _, part := range translatedParts(t) {
+		found := strings.Contains(source.String(), part)
+		assert.True(t, found, "no Go file has %q: update its phrase in web/words", part)
 	}
 }
 
-func TestEachHazardHasATranslatedRemedy(t *testing.T) {
-	table, err := os.ReadFile("web/words/hazards.js")
-	require.NoError(t, err)
-	for _, kind := range ext.HazardKinds() {
-		assert.Contains(t, string(table), `"`+string(kind)+`":`)
+func TestEachHazardHasANameAndATranslatedRemedy(t *testing.T) {
+	for file, prefix := range map[string]string{"hazards.js": "", "en.js": "hazard."} {
+		table, err := os.ReadFile("web/words/" + file)
+		require.NoError(t, err)
+		for _, kind := range ext.HazardKinds() {
+			assert.True(t, strings.Contains(string(table), `"`+prefix+string(kind)+`":`), "%s lacks %s", file, kind)
+		}
 	}
 }

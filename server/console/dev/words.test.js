@@ -3,7 +3,8 @@ import { test } from "node:test";
 
 import { consequences } from "../web/words/consequences.js";
 import { en } from "../web/words/en.js";
-import { inChinese, reasons } from "../web/words/reasons.js";
+import { errors } from "../web/words/errors.js";
+import { errorInChinese, inChinese, reasons } from "../web/words/reasons.js";
 import { zh } from "../web/words/zh.js";
 
 /** @param {string} words */
@@ -39,4 +40,29 @@ test("the reason for changed rows keeps only their names and values", () => {
     "table T, row K=2: before no row, after a row, found no row";
   assert.doesNotMatch(inChinese(reason), /[a-z]/);
   assert.match(inChinese(reason), /T.*K=1.*C.*"A B".*7/);
+});
+
+test("sentences that are made of several phrases are translated whole", () => {
+  for (const sentence of [
+    'refused to commit, because no successful reply accounts for AT branch 5 of MY SHOP:1.2.3.4:5 on DB, in table A and B and C, behind the call "POST /X" (orphans in all: 2)',
+    "committed, although no successful reply accounts for TCC branch 5 of SHOP:1.2.3.4:5 on PAY",
+    "a local transaction on DB was still running when the function or handler returned: wait for it, or start it with tm.Go",
+    "an XA branch on DB was refused, because the commit had been requested",
+    "a new AT branch of SHOP:1.2.3.4:5 on DB was refused, because the transaction had committed",
+    'the transaction (business key "A 1") has committed, but DB has lost its branch 7 since it acknowledged phase one',
+    "a statement on table T of DB has answered from a row that may be undecided, because its wait has run out: global lock conflict: held by H:1:2: " +
+      "row T:1 of DB is locked by global transaction H:1:2, branch 3 (X); see qiao tx show H:1:2",
+    "the rollback of branch 3 on DB found rows already as they were before it, so another writer's change may be lost: table T, row K=1, column C: expected 1, found 2",
+    "global transactions that were rolled back in the last 5m0s because they took too long: 3. The last one was one without a name of SHOP, after its branch for DB (H:1:2)",
+    "A (X) and B (Y) look like one database under two names: under AT these services may not see each other's row locks, and may overwrite each other's changes",
+  ]) {
+    assert.doesNotMatch(inChinese(sentence).replace(/`.*?`|tm\.Go/g, ""), /[a-z]/);
+  }
+});
+
+test("an error is translated whole, or not at all", () => {
+  /** @param {string} phrase */
+  const filled = (phrase) => phrase.replace(/\{(\w+)\}/g, "$1:$$&");
+  for (const [english, chinese] of Object.entries(errors)) assert.equal(errorInChinese(filled(english)), filled(chinese));
+  assert.equal(errorInChinese("look at it again, and decide anew, or not"), undefined);
 });

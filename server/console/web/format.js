@@ -39,6 +39,12 @@ export const offset = (milliseconds) =>
   milliseconds < 10_000 ? t("seconds", { n: (milliseconds / 1000).toLocaleString(language(), { maximumFractionDigits: 2 }) }) : duration(milliseconds);
 
 /**
+ * A duration that may be as short as a millisecond.
+ * @param {number} milliseconds
+ */
+export const lapse = (milliseconds) => (milliseconds < 1000 ? t("history.milliseconds", { n: Math.max(0, milliseconds) }) : offset(milliseconds));
+
+/**
  * How long ago the server's clock showed a time.
  * @param {string} time
  */
@@ -65,6 +71,12 @@ const zoned = {
  * @param {string | number} time
  */
 export const moment = (time) => new Date(time).toLocaleString(language(), zoned);
+
+/**
+ * A moment for lists, without its year and time zone.
+ * @param {string} time
+ */
+export const briefMoment = (time) => new Date(time).toLocaleString(language(), { ...zoned, year: undefined, timeZoneName: undefined });
 
 /**
  * A moment with its milliseconds.

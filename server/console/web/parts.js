@@ -1,9 +1,9 @@
 // What several pages show alike.
 
 import { Failure } from "./api.js";
-import { age, moment, relative } from "./format.js";
+import { age, briefMoment, moment, relative } from "./format.js";
 import { h } from "./view.js";
-import { named, t } from "./words.js";
+import { errorWords, named, t } from "./words.js";
 
 /** @typedef {import("./view.js").Child} Child */
 
@@ -109,17 +109,39 @@ export const when = (time) => dated(time, relative);
 /** @param {string | undefined} time */
 export const dateTime = (time) => dated(time, moment);
 
+/** @param {string | undefined} time */
+export const briefTime = (time) => dated(time, briefMoment);
+
+/**
+ * Links to the attempts before and after a transaction.
+ * @param {string | undefined} earlier
+ * @param {string | undefined} later
+ */
+export const attempts = (earlier, later) => [
+  earlier && h("p", { key: "earlier" }, `${t("retryOf")} `, xid(earlier)),
+  later && h("p", { key: "later" }, `${t("retriedBy")} `, xid(later)),
+];
+
 /** @param {string} command */
 export const shell = (command) =>
   h("div", { class: "shell" }, h("code", null, command), copyButton(command, t("command")));
+
+/**
+ * What has no translation is quoted as it is.
+ * @param {string} said
+ */
+function errorText(said) {
+  const words = errorWords(said);
+  return words === undefined ? [t("original"), " ", h("q", { lang: "en" }, text(said))] : text(words);
+}
 
 /** @param {unknown} error */
 export function failure(error) {
   const remedy = error instanceof Failure ? error.remedy : undefined;
   const message = error instanceof Error ? error.message : String(error);
   return h("div", { class: "notice trouble", role: "alert" },
-    h("p", null, text(message)),
-    remedy && h("p", null, h("b", null, t("remedy")), " ", text(remedy)));
+    h("p", null, errorText(message)),
+    remedy && h("p", null, h("b", null, t("remedy")), " ", errorText(remedy)));
 }
 
 /**
@@ -141,15 +163,20 @@ export const empty = (message, ...more) => h("div", { class: "empty" }, h("p", n
  * @param {Column<T>[]} columns
  * @param {T[]} rows
  * @param {(row: T) => string} key
+ * @param {(row: T) => Child} [heading] is what precedes a row that begins a group
  */
-export function table(label, columns, rows, key) {
+export function table(label, columns, rows, key, heading) {
+  /** @param {Child} content */
+  const group = (content) => content && h("tr", { role: "row", class: "group" }, h("td", { role: "cell", colspan: columns.length }, content));
   return h("table", { role: "table", "aria-label": label },
     h("thead", { role: "rowgroup" },
       h("tr", { role: "row" }, columns.map((c) => h("th", { role: "columnheader", scope: "col", class: c.class }, c.title)))),
     h("tbody", { role: "rowgroup" },
-      rows.map((row) =>
+      rows.map((row) => [
+        group(heading?.(row)),
         h("tr", { role: "row", key: key(row) },
-          columns.map((c) => h("td", { role: "cell", "data-title": c.title, class: c.class }, h("div", null, c.cell(row))))))));
+          columns.map((c) => h("td", { role: "cell", "data-title": c.title, class: c.class }, h("div", null, c.cell(row))))),
+      ])));
 }
 
 /**

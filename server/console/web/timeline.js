@@ -1,34 +1,41 @@
-// The timeline of a finished transaction: its hazards, its events, and what they leave out.
+// The timeline of a finished transaction: its events, and what they leave out.
 
 import { moment, number, preciseMoment } from "./format.js";
+import { isRevocation, toneOf } from "./lanes.js";
 import { excerpt, section, table, text } from "./parts.js";
 import { h } from "./view.js";
-import { hazardRemedy, named, t, translated } from "./words.js";
-
-/** @type {[RegExp, string][]} */
-const tones = [
-  [/failed/, "trouble"],
-  [/unknown/, "waiting"],
-  [/committed|succeeded/, "done"],
-  [/rolled back|compensated/, "undone"],
-  [/decided|operator|by hand/, "stopped"],
-];
+import { language, named, t, translated } from "./words.js";
 
 /** @param {operator.Event} e */
-const kind = (e) => h("span", { class: `status ${tones.find(([pattern]) => pattern.test(e.kind))?.[1] ?? "open"}` }, named("happened", e.kind));
+export const happened = (e) => h("span", { class: `status ${toneOf(e.kind)}${isRevocation(e) ? " long" : ""}` }, named("happened", e.kind));
+
+/** @param {operator.Event} e */
+const stepOf = (e) => (e.type === "SAGA" && /^(.*?)#(.*)$/s.exec(e.resource ?? "")) || [];
+
+/**
+ * A step's state, a branch's tables, or else its resource.
+ * @param {operator.Event} e
+ */
+export const nameOfBranch = (e) => stepOf(e)[2] ?? e.tables?.join(", ") ?? e.resource;
 
 /** @param {operator.Event} e */
 function subject(e) {
-  const [, machine, step] = (e.type === "SAGA" && /^(.*?)#(.*)$/s.exec(e.resource ?? "")) || [];
-  const name = step ?? e.tables?.join(", ");
+  const name = nameOfBranch(e);
   return [
     e.type && h("div", { key: "name", title: `${t("branch")} ${e.branch}` },
-      h("b", null, text(name ?? e.resource)), " ", h("span", { class: "tag" }, e.type), " ",
-      name && h("span", { class: "quiet" }, text(machine ?? e.resource))),
+      h("b", null, text(name)), " ", h("span", { class: "tag" }, e.type), " ",
+      name !== e.resource && h("span", { class: "quiet" }, text(stepOf(e)[1] ?? e.resource))),
+    e.call && h("div", { key: "call", class: "quiet" }, `${t("hazards.call")} `, text(e.call)),
     e.compensation && h("div", { key: "by" }, text(t("timeline.compensation", { state: e.compensation }))),
-    e.detail && excerpt(translated(e.detail)),
+    e.detail && excerpt(e.kind === "operator acted" ? action(e.detail) : translated(e.detail)),
   ];
 }
+
+/**
+ * What an operator did. The name and the reason that follow are the operator's own words.
+ * @param {string} detail
+ */
+const action = (detail) => (language() === "en" ? detail : detail.replace(/^[a-z]+/, (kind) => named("action", kind)));
 
 /** @param {operator.Event} e */
 const time = (e) => [
@@ -69,13 +76,10 @@ export function finishedTimeline({ timeline, status, uncertain }) {
   ].filter(Boolean).join(" ");
   const undone = status.endsWith("Rollbacked") && !uncertain;
   return section(t("timeline"),
-    timeline.hazards?.map((found) => h("div", { class: "notice waiting" },
-      h("b", null, text(t("timeline.hazard", { kind: found.kind, time: moment(found.at) }))),
-      h("p", { class: "pre" }, text(translated(found.cause))), h("p", null, hazardRemedy(found)))),
     missing && h("p", { key: "missing", class: "notice waiting" }, missing),
     timeline.events.length > 0 && table(t("timeline"), [
       { title: t("timeline.time"), class: "name", cell: time },
-      { title: t("timeline.event"), cell: kind },
+      { title: t("timeline.event"), cell: happened },
       { title: t("timeline.subject"), class: "wide", cell: subject },
       { title: t("timeline.service"), class: "name", cell: (e) => text(e.service) },
       { title: t("timeline.attempts"), class: "number", cell: (e) => e.attempts && number(e.attempts) },

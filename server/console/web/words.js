@@ -3,7 +3,7 @@
 import { consequences } from "./words/consequences.js";
 import { en } from "./words/en.js";
 import { remedies } from "./words/hazards.js";
-import { inChinese } from "./words/reasons.js";
+import { errorInChinese, inChinese } from "./words/reasons.js";
 import { zh } from "./words/zh.js";
 
 /** @typedef {keyof typeof en} Word */
@@ -63,6 +63,21 @@ export const consequence = (said) =>
  * @param {string} [reason]
  */
 export const translated = (reason = "") => (current === "zh" ? inChinese(reason) : reason);
+
+/**
+ * An error of the server or its remedy in the language of the page, or undefined if only its English is known.
+ * @param {string} said
+ */
+export const errorWords = (said) => (current === "zh" ? errorInChinese(said) : said);
+
+/**
+ * The signals and times that a saga waits for.
+ * @param {string} list
+ */
+export const awaited = (list) =>
+  current === "zh" ? list.replace(/(^|, )the (signal|time) /g, (_, comma, what) => `${comma && "、"}${what === "signal" ? "信号" : "时刻"} `) : list;
+
+export const hazardKinds = Object.keys(remedies);
 
 /**
  * What to do about hazards, in the language of the page.

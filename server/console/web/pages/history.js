@@ -1,11 +1,13 @@
 // Finished transactions: their page, and their part of the list and of the page of one transaction.
 
 import * as api from "../api.js";
-import { moment, offset } from "../format.js";
-import { dateTime, empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
+import { lapse, moment } from "../format.js";
+import { hazardNotice, worstOf } from "../hazards.js";
+import { attempts, briefTime, dateTime, empty, excerpt, facts, failure, field, filterForm, nameOf, pager, section, status, table, text, xid } from "../parts.js";
 import { finishedTimeline } from "../timeline.js";
 import { h } from "../view.js";
-import { named, t, translated } from "../words.js";
+import { waterfall } from "../waterfall.js";
+import { hazardKinds, named, t, translated } from "../words.js";
 
 /** @typedef {import("../route.js").Route} Route */
 
@@ -21,12 +23,18 @@ export const history = {
       field(route, "xid", t("xid")),
       field(route, "service", t("history.service")),
       field(route, "cause", t("rollbackCause")),
-      timeField(route, "since"),
-      timeField(route, "until"),
       h("label", null, h("span", null, t("history.outcome")),
         h("select", { name: "status", value: route.query.status ?? "" },
           h("option", { value: "" }, t("anyStatus")),
-          outcomes.map((s) => h("option", { value: s }, `${named("status", s)} (${s})`))))),
+          outcomes.map((s) => h("option", { value: s }, `${named("status", s)} (${s})`)))),
+      h("label", null, h("span", null, t("history.warning")),
+        h("select", { name: "warning", value: route.query.warning ?? "" },
+          h("option", { value: "" }, t("history.warning.unset")),
+          h("option", { value: "any" }, t("history.warning.any")),
+          h("option", { value: "damage" }, t("hazards.damage")),
+          hazardKinds.map((kind) => h("option", { value: kind }, `${named("hazard", kind)} (${kind})`)))),
+      timeField(route, "since"),
+      timeField(route, "until")),
   async load(route) {
     const query = { ...route.query, since: instant(route.query.since), until: instant(route.query.until) };
     const [page, open] = await Promise.all([search(route, query), openMatches(route)]);
@@ -110,26 +118,44 @@ const outcome = (tx) => (tx.uncertain ? h("span", { class: "status waiting" }, t
  * @param {string} began
  * @param {string} ended
  */
-function took(began, ended) {
-  const n = Math.max(0, Date.parse(ended) - Date.parse(began));
-  return n < 1000 ? t("history.milliseconds", { n }) : offset(n);
+const took = (began, ended) => lapse(Date.parse(ended) - Date.parse(began));
+
+/**
+ * One line of a cell, which may be cut off. Whoever points at it sees more.
+ * @param {string} whole
+ * @param {...import("../view.js").Child} shown
+ */
+const line = (whole, ...shown) => h("span", { title: whole.slice(0, 1000) }, ...shown);
+
+/**
+ * The most serious warning, and the beginning of the rollback's cause.
+ * @param {operator.Finished} tx
+ */
+function remarks(tx) {
+  const cause = translated(tx.cause?.replace(`${tx.xid} is rolled back: `, "")); // the row says that
+  const [beginning] = /^.{0,160}/u.exec(cause.trim()) ?? [];
+  return line(cause, tx.retryOf && h("span", { class: "tag" }, t("history.retry")), " ", worstOf(tx.timeline), " ", text(beginning === cause.trim() ? beginning : `${beginning} …`));
 }
 
 /** @param {operator.History} page */
 function results({ items, next, coverage: { committedSince, failedSince, gaps } }) {
   if (!committedSince || !failedSince) return empty(t("history.off"));
   return [
-    h("p", { key: "reach", class: "quiet" }, t("history.reach", { committed: moment(committedSince), failed: moment(failedSince) })),
     gaps && h("div", { key: "gaps", class: "notice waiting" },
       gaps.map((g) => h("p", null, t("history.gap", { from: moment(g.from), to: moment(g.to), cause: named("gap", g.cause) })))),
-    items.length === 0 ? empty(t(next ? "more" : "history.none")) : table(t("history.finished"), [
+    items.length === 0 ? empty(t(next ? "more" : "history.none")) : h("div", { key: "list", class: "dense" }, table(t("history.finished"), [
       { title: t("history.outcome"), cell: outcome },
-      { title: t("history.ended"), class: "name", cell: (tx) => [dateTime(tx.ended), h("div", { class: "quiet" }, took(tx.began, tx.ended))] },
-      { title: t("name"), class: "name", cell: (tx) => [nameOf(tx), tx.key && h("div", { title: t("businessKey") }, h("b", null, text(tx.key)))] },
-      { title: t("services"), class: "name", cell: (tx) => tx.services.map((s) => h("div", null, text(s))) },
+      { title: t("history.ended"), class: "number", cell: (tx) => briefTime(tx.ended) },
+      { title: t("history.took"), class: "number", cell: (tx) => took(tx.began, tx.ended) },
+      {
+        title: t("history.keyAndName"), class: "clipped sixth",
+        cell: (tx) => line(`${tx.key ?? ""} ${tx.name}`, tx.key && h("b", null, text(tx.key)), " ", nameOf(tx)),
+      },
+      { title: t("services"), class: "clipped sixth", cell: (tx) => line(tx.services.join(", "), tx.services.map((s, i) => [i > 0 && ", ", text(s)])) },
       { title: t("xid"), cell: (tx) => xid(tx.xid) },
-      { title: t("rollbackCause"), class: "wide", cell: (tx) => excerpt(translated(tx.cause)) },
-    ], items, (tx) => tx.xid + tx.ended),
+      { title: t("history.remarks"), class: "clipped quarter", cell: remarks },
+    ], items, (tx) => tx.xid + tx.ended)),
+    h("p", { key: "reach", class: "quiet" }, t("history.reach", { committed: moment(committedSince), failed: moment(failedSince) })),
   ];
 }
 
@@ -138,13 +164,16 @@ function results({ items, next, coverage: { committedSince, failedSince, gaps } 
  * @param {operator.Details | operator.Finished} d
  */
 export function finished(d) {
-  const title = h("p", { class: "line big" }, outcome(d), " ", d.name && h("b", null, nameOf(d)));
+  const title = h("p", { class: "line big" }, outcome(d), " ", d.name && h("b", null, nameOf(d)), " ", worstOf(d.timeline));
   if (!d.began || !d.ended) return [title, h("p", null, t("history.outcomeOnly"), " ", h("a", { href: "#/history" }, t("history")))];
   return [
     title,
     d.key && h("p", { key: "key", class: "pre" }, `${t("businessKey")}: `, h("b", null, text(d.key))),
+    attempts(d.retryOf, d.timeline?.retriedBy),
     d.status !== "Committed" &&
       h("div", { key: "cause", class: "cause" }, `${t("rollbackCause")}: `, d.cause ? excerpt(translated(d.cause)) : t("history.noCause")),
+    waterfall(d, d.timeline),
+    d.timeline?.hazards?.map(hazardNotice),
     facts([
       [t("history.began"), dateTime(d.began)],
       [t("history.ended"), dateTime(d.ended)],

@@ -1,9 +1,10 @@
 import * as api from "../api.js";
 import { beginTime, chart, growth, keptMinutes, level } from "../chart.js";
 import { age, number } from "../format.js";
+import { possibleDamage, refusals } from "../hazards.js";
 import { empty, facts, nameOf, section, since, status, table, text, transactionAddress, xid } from "../parts.js";
 import { h } from "../view.js";
-import { hazardRemedy, named, t, translated } from "../words.js";
+import { named, t, translated } from "../words.js";
 
 /** @type {import("../main.js").Page<{ connected: operator.Service[], members: operator.Member[] }>} */
 export const overview = {
@@ -14,6 +15,7 @@ export const overview = {
   },
   show: ({ connected, members }, { seen }) => [
     section(t("attention"), attention(seen)),
+    possibleDamage(seen.hazards ?? []),
     facts([
       [t("open"), h("a", { href: "#/transactions" }, number(seen.open))],
       [t("forOperator"), h("a", { href: "#/transactions?problem=rows-changed,failed,stopped" }, number(seen.forOperator))],
@@ -21,6 +23,7 @@ export const overview = {
       [t("heldLocks"), h("a", { href: "#/locks" }, number(seen.locks))],
       [t("connectedServices"), h("a", { href: "#/services" }, number(connected.length))],
     ]),
+    refusals(seen.hazards ?? []),
     section(t("oldest"), seen.oldest ? oldest(seen.oldest) : h("p", { class: "quiet" }, t("none"))),
     h("div", { class: "charts" },
       chart(t("rates"), [growth(t("begun"), "begun"), growth(t("committed"), "committed"), growth(t("rolledBack"), "rolledBack")]),
@@ -39,8 +42,9 @@ export const overview = {
 
 /** @param {operator.Overview} seen */
 function attention(seen) {
+  const damage = (seen.hazards ?? []).filter((found) => !found.harmless);
   const notices = [
-    !isReady(seen) && h("li", { key: "ready", class: "notice trouble" }, h("b", null, t("notReady")), " ", text(seen.ready)),
+    !isReady(seen) && h("li", { key: "ready", class: "notice trouble" }, h("b", null, t("notReady")), " ", text(translated(seen.ready))),
     seen.forOperator > 0 &&
       h("li", { key: "operator", class: "notice trouble" },
         t("operatorWaiting", { n: number(seen.forOperator) }), " ", h("a", { href: "#/transactions?stuck=true" }, t("showThem"))),
@@ -56,21 +60,15 @@ function attention(seen) {
         h("p", null, text(translated(away.reason))),
         h("p", null, t("awayWaiting", { n: number(away.transactions) }), " ", h("a", { href: transactionAddress(away.xid) }, t("example"))))),
     seen.nodes.filter((n) => n.problem).map((n) =>
-      h("li", { key: `node ${n.address}`, class: "notice trouble" }, h("b", null, t("nodeProblem", { node: n.address })), " ", text(n.problem))),
-    (seen.hazards ?? []).map(hazards),
+      h("li", { key: `node ${n.address}`, class: "notice trouble" }, h("b", null, t("nodeProblem", { node: n.address })), " ", text(translated(n.problem)))),
     [...seen.warnings, ...(seen.notices ?? [])].map((w) =>
-      h("li", { key: `warning ${w.node} ${w.found}`, class: "notice waiting" }, w.node && h("b", null, t("nodeProblem", { node: w.node }), " "), text(w.found), h("p", null, text(w.remedy)))),
+      h("li", { key: `warning ${w.node} ${w.found}`, class: "notice waiting" }, w.node && h("b", null, t("nodeProblem", { node: w.node }), " "), text(translated(w.found)), h("p", null, text(translated(w.remedy))))),
+    damage.length > 0 &&
+      h("li", { key: "hazards", class: damage.some((found) => found.active) ? "notice trouble" : "notice waiting" },
+        t("hazards", { n: number(damage.reduce((sum, found) => sum + found.count, 0)) }), " ", h("a", { href: "#/history?warning=damage" }, t("hazards.inHistory"))),
   ].flat().filter(Boolean);
   return notices.length > 0 ? h("ul", { class: "notices" }, notices) : h("p", { class: "notice done" }, t("calm"));
 }
-
-/** @param {operator.Hazards} found */
-const hazards = (found) =>
-  h("li", { key: `hazard ${found.kind}`, class: found.active ? "notice trouble" : "notice waiting" },
-    h("b", null, text(t("hazards", { kind: found.kind, n: number(found.count) }))),
-    found.examples.map((e) =>
-      h("p", null, since(e.at), " ", text(e.application), " ", e.xid && h("a", { href: transactionAddress(e.xid) }, text(e.xid)), " ", text(e.cause))),
-    h("p", null, text(hazardRemedy(found))));
 
 /** @param {operator.Overview} seen */
 const isReady = (seen) => seen.ready === "" || seen.ready === "ok";
@@ -90,7 +88,7 @@ function nodes(all, members) {
   const columns = [
     { title: t("address"), cell: (n) => [h("code", null, n.address), n.self && h("span", { class: "quiet" }, ` ${t("thisNode")}`)] },
     { title: t("role"), cell: (n) => named("role", member(n)?.role ?? n.role) },
-    { title: t("state"), cell: (n) => (n.problem ? h("span", { class: "status trouble long" }, text(n.problem)) : h("span", { class: "status done" }, t("connected"))) },
+    { title: t("state"), cell: (n) => (n.problem ? h("span", { class: "status trouble long" }, text(translated(n.problem))) : h("span", { class: "status done" }, t("connected"))) },
   ];
   if (members.length > 0) {
     columns.unshift({ title: t("node"), cell: (n) => text(member(n)?.name) });

@@ -2,12 +2,14 @@ import * as api from "../api.js";
 import { confirm, work } from "../dialog.js";
 import { differences, repairButton } from "../differences.js";
 import { number, offset } from "../format.js";
-import { copyButton, dateTime, empty, facts, nameOf, section, since, status, text, when, xid } from "../parts.js";
+import { hazardNotice, worstOf } from "../hazards.js";
+import { attempts, copyButton, dateTime, empty, facts, nameOf, section, since, status, text, when, xid } from "../parts.js";
 import { records } from "./audit.js";
 import { finished } from "./history.js";
 import { saga } from "../saga.js";
 import { h } from "../view.js";
-import { consequence, named, t, translated } from "../words.js";
+import { waterfall } from "../waterfall.js";
+import { awaited, consequence, named, t, translated } from "../words.js";
 
 /** @typedef {{ xid: string, details?: operator.Details, gone?: api.Failure, kept?: operator.Finished, audit: operator.Record[] }} Seen */
 
@@ -44,6 +46,8 @@ export const transaction = {
       summary(details),
       !gone && section(t("actions"), actions(details, refresh)),
       !gone && details.differences && section(t("rows.title"), differences(details.differences), h("p", null, repairButton({ xid: id }))),
+      !gone && waterfall(details, details.progress),
+      details.progress?.hazards?.map(hazardNotice),
       details.sagas?.map(saga),
       section(t("tree"), tree(details)),
       section(t("timeline"), timeline(details)),
@@ -55,10 +59,11 @@ export const transaction = {
 
 /** @param {operator.Details} d */
 const summary = (d) => [
-  h("p", { class: "line big" }, status(d.status), " ", h("b", null, nameOf(d))),
+  h("p", { class: "line big" }, status(d.status), " ", h("b", null, nameOf(d)), " ", worstOf(d.progress)),
   d.key && h("p", { key: "key", class: "pre" }, `${t("businessKey")}: `, h("b", null, text(d.key))),
+  attempts(d.retryOf, d.progress?.retriedBy),
   d.cause && h("p", { key: "cause", class: "pre" }, `${t("rollbackCause")}: `, text(translated(d.cause))),
-  d.awaits && h("p", { key: "awaits" }, text(t("sagaAwaits", { what: d.awaits }))),
+  d.awaits && h("p", { key: "awaits" }, text(t("sagaAwaits", { what: awaited(d.awaits) }))),
   d.phase === "open" && !d.awaits && h("p", { key: "undecided", class: "quiet" }, text(t("undecided", { application: d.application }))),
   d.reason && h("div", { class: "notice waiting" }, h("b", null, t("why")), h("p", { class: "pre" }, text(translated(d.reason)))),
   facts([
@@ -103,6 +108,7 @@ function tree(d) {
  */
 const branch = (d, b) => [
   h("p", { class: "line" }, status(b.status, "branch"), " ", h("b", null, text(b.resource)), " ", h("span", { class: "tag" }, b.type), " ",
+    b.offending && h("b", { class: "flag" }, t("chart.offending")), " ",
     !b.connected && h("span", { class: "status waiting", title: t("disconnected") }, t("notConnected"))),
   b.error && h("div", { class: "notice trouble" },
     h("b", null, t("lastError")), b.errorAt && [" ", when(b.errorAt)], h("p", { class: "pre" }, text(translated(b.error)))),

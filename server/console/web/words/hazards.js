@@ -14,5 +14,7 @@ export const remedies = {
   "two-names": "让该数据库的所有服务使用相同的 ResourceID。",
   "database-failover": "检查切换前不久结束的事务；请使用同步复制。",
   "undecided-answer": "如果该行的持有者已回滚，请检查应用如何使用了该语句的结果；如果经常出现，请缩短持有该行的事务。",
+  "running-call": "如果应用已放弃该调用，它的工作可能与降级逻辑的工作一起提交了。请等待调用结束、取消调用，或用 tm.Go 启动它；client.Config.Preset 会拒绝这种情况。",
+  "stored-reply": "如果事务已提交，请检查该调用的工作是否已完成。请把幂等记录保存在服务自己的数据库中，使其一同回滚；client.Config.Preset 会拒绝这种情况。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };

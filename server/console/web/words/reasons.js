@@ -1,9 +1,14 @@
 // Qiao's own phrases in the reasons why a transaction has not ended, in Chinese. A reason is stored in English and
-// mixes them with errors of services, which stay as they are. {name} stands for a value without spaces.
+// mixes them with errors of services, which stay as they are. {name} stands for a value without spaces, and
+// {Name} for one that may have some.
 // They are applied in this order, so a phrase precedes the shorter ones in it. reasons_test.go finds each in the source.
+
+import { causes } from "./causes.js";
+import { errors } from "./errors.js";
 
 /** @type {Record<string, string>} */
 export const reasons = {
+  ...causes,
   "no failure was reported": "未上报失败",
   "its service reported that the local commit failed": "其服务上报本地提交失败",
   "the rows were changed by others": "这些行被其他写入方修改过",
@@ -11,14 +16,13 @@ export const reasons = {
   "… and further rows": "……以及更多的行",
   "committed, although ": "已提交，但是",
   "refused to commit, because ": "拒绝提交，因为",
-  "no successful reply accounts for ": "没有任何成功的应答对应 ",
   "the rows are as they were before the statement, but perhaps by chance: ": "这些行与语句执行前相同，但可能只是巧合：",
   "to keep the other writer's change, use qiao tx sql; if the rows are right, use qiao tx resolve":
     "要保留其他写入方的修改，请用 qiao tx sql；如果这些行是正确的，请用 qiao tx resolve",
   "only columns that the statements left alone differ: with datasource.Config.CompareChangedOnly, ":
     "只有语句未涉及的列不同：设置 datasource.Config.CompareChangedOnly 后，",
   "a retry rolls this branch back and keeps them": "重试即可回滚该分支并保留这些列",
-  "timeout: it was not committed within ": "超时：未在时限内提交，时限为 ",
+  "timeout: it was not committed within {age}": "超时：未在时限内提交，时限为 {age}",
   "rolled back by an operator: ": "由运维人员回滚：",
   "it was undecided in the restored backup of ": "它在所恢复的备份中尚未决议，备份时间为 ",
   ". What could still be undone was rolled back, but if it was committed after the backup, its work stands: ":
@@ -42,12 +46,12 @@ export const reasons = {
     "服务对二阶段请求的应答是 {status}，但没有说明原因：请查看它的日志",
 
   "it is not decided, and others wait in vain for its rows: {n} requests were refused, the last one {age} ago for ":
-    "事务尚未决议，其他事务等不到它锁定的行：已有 {n} 个请求被拒绝，最近一次在 {age} 之前，请求的行是 ",
+    "事务尚未决议，其他事务等不到它锁定的行：已有 {n} 个请求被拒绝，最近一次在 {age}之前，请求的行是 ",
   "it is not decided, has no branch yet, and its time ": "事务尚未决议，还没有分支，",
   "it is not decided, and its time ": "事务尚未决议，",
   "will be over in ": "距离超时还有 ",
   "has been over for ": "已经超时 ",
-  "; the latest branch was registered {age} ago, for ": "；最近的分支注册于 {age} 之前，资源是 ",
+  "; the latest branch was registered {age} ago, for ": "；最近的分支注册于 {age}之前，资源是 ",
   "; no process of {application}, which has to decide it, is connected to this server: it may have died":
     "；应由 {application} 做出决议，但它没有任何进程连接到此服务端：进程可能已经退出",
 
@@ -85,10 +89,26 @@ export const reasons = {
 
 const place = /\{(\w+)\}/g;
 
-const rules = Object.entries(reasons).map(([english, chinese]) => ({
-  pattern: new RegExp(english.replace(/[.*+?^$()|[\]\\]/g, "\\$&").replace(place, "(?<$1>\\S+)"), "g"),
-  replacement: chinese.replace(place, "$$<$1>"),
-}));
+/**
+ * @param {Record<string, string>} phrases
+ * @param {(source: string) => RegExp} compile
+ */
+const rulesOf = (phrases, compile) =>
+  Object.entries(phrases).map(([english, chinese]) => ({
+    pattern: compile(english.replace(/[.*+?^$()|[\]\\]/g, "\\$&").replace(place, (_, name) => `(?<${name}>${/^[A-Z]/.test(name) ? ".+?" : "\\S+"})`)),
+    /** @param {...any} match ends with its groups, if it has any */
+    replacement: (...match) => chinese.replace(place, (_, name) => (name === "age" ? durationInChinese(match.at(-1)[name]) : match.at(-1)[name])),
+  }));
+
+const rules = rulesOf(reasons, (source) => new RegExp(source, "g"));
+const errorRules = rulesOf(errors, (source) => new RegExp(`^${source}$`, "s"));
+
+/** @type {Record<string, string>} */
+const units = { h: "小时", m: "分钟", s: "秒", ms: "毫秒" };
+
+/** @param {string} text a duration as Go writes it */
+const durationInChinese = (text) =>
+  text.replace(/(?<=[hm])(0[ms])+$/, "").replace(/([\d.]+)(ms|[hms])/g, (_, n, unit) => `${n} ${units[unit]} `).trim();
 
 /**
  * The lines about changed rows (datasource/image). Their values may have spaces, and their words are too common to be
@@ -105,3 +125,12 @@ const rowsInChinese = (text) =>
 
 /** @param {string} reason */
 export const inChinese = (reason) => rules.reduce((text, rule) => text.replace(rule.pattern, rule.replacement), rowsInChinese(reason));
+
+/**
+ * An error or its remedy, or undefined if it has no translation.
+ * @param {string} text
+ */
+export function errorInChinese(text) {
+  const rule = errorRules.find(({ pattern }) => pattern.test(text));
+  return rule && text.replace(rule.pattern, rule.replacement);
+}
