@@ -27,7 +27,7 @@ func ExampleOpen() {
 	defer coordinator.Close()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{coordinator.Address}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
+		Preset: 1,
 	})
 	if err != nil {
 		log.Fatal(err)
@@ -53,7 +53,7 @@ func ExampleOpen() {
 		log.Fatal(err)
 	}
 
-	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, Strict: datasource.StrictRefuse})
+	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -17,13 +17,13 @@ func ExampleOpen() {
 	ctx := context.Background()
 	c, err := client.Open(ctx, client.Config{
 		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "shop",
-		TM: tm.Config{Checked: true},
+		Preset: 1,
 	})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer c.Close(ctx)
-	pool, err := qiaopgx.Open(ctx, c.RM(), datasource.Config{DSN: os.Getenv("DATABASE_URL"), Strict: datasource.StrictRefuse})
+	pool, err := qiaopgx.Open(ctx, c.RM(), datasource.Config{DSN: os.Getenv("DATABASE_URL")})
 	if err != nil {
 		log.Fatal(err)
 	}
