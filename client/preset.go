@@ -15,8 +15,9 @@ const (
 	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
 	CheckedCommits = preset.CheckedCommits
 	// FinishedCalls fails a function or handler that returns while a unary call of its own still runs, unless it has
-	// cancelled that call. It also fails a handler that sets a status of 500 or more after its reply has begun, and sets
-	// tm.Config.RollbackOnFailedCall. tm.Config.IgnoreRunningCalls turns it off.
+	// cancelled that call. It also fails a handler that sets a status of 500 or more after its reply has begun, holds
+	// replies over HTTP/1.0 back until their handlers return, and sets tm.Config.RollbackOnFailedCall.
+	// tm.Config.IgnoreRunningCalls turns it off.
 	FinishedCalls = preset.FinishedCalls
 	// FreshReplies fails a retry of tm.Options.Retries in which a call seems to have got the stored reply of an attempt
 	// that was rolled back.

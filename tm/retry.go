@@ -104,7 +104,8 @@ func (o Options) retries(err error) bool {
 		errors.As(err, new(nonRetryableError)): // as of a RequiresNew inside it
 		return false
 	case len(o.RetryFor) == 0:
-		return invitesRetry(err)
+		// A stored reply does not invite the caller's own retry, which would know nothing of the earlier attempts.
+		return invitesRetry(err) || errors.Is(err, inflight.ErrStoredReply)
 	}
 	return matchesAny(o.RetryFor, err)
 }

@@ -178,6 +178,56 @@ func TestARetryThatDoesItsWorkAgainCommits(t *testing.T) {
 	l.requireEntries(t, 1)
 }
 
+// The second attempt gets the reply that its own lost request has stored in the database.
+func TestARetryGoesOnAfterASuspectReply(t *testing.T) {
+	l := openLedgerWith(t, "TCC", withPreset)
+	var requests atomic.Int32
+	call := put(keyed, listen(t, joined(handle(func(ctx context.Context) error {
+		switch requests.Add(1) {
+		case 2:
+			return errors.Join(l.add(ctx), carrytest.ErrRefused)
+		case 3:
+			return nil
+		}
+		return l.add(ctx)
+	}, "ok"))))
+	require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{Retries: 2}, conflictingOnce(func(ctx context.Context) error {
+		if call(ctx) == nil {
+			return nil
+		}
+		return call(ctx)
+	})))
+	l.requireEntries(t, 1)
+}
+
+// Under HTTP/1.0 a reply ends with its connection, so that of a process that is killed looks complete.
+func TestAReplyOverHTTP10WaitsForItsHandler(t *testing.T) {
+	flushed := func(t *testing.T, cfg client.Config, minor int, method, header, value string) bool {
+		reply := httptest.NewRecorder()
+		service := joined(func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+			w.Header().Set(header, value)
+			w.(nethttp.Flusher).Flush()
+		})
+		proxy := through(roundTripper(func(r *nethttp.Request) (*nethttp.Response, error) {
+			r = r.Clone(t.Context())
+			r.Method = method
+			r.ProtoMinor = minor
+			service.ServeHTTP(reply, r)
+			return reply.Result(), nil
+		}))
+		l := openLedgerWith(t, "TCC", cfg)
+		require.NoError(t, l.app.TM().Run(t.Context(), tm.Options{}, put(proxy, "http://stock")))
+		require.NoError(t, l.app.Close(t.Context()))
+		return reply.Flushed
+	}
+	assert.False(t, flushed(t, withPreset, 0, "POST", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, onlyChecked, 0, "POST", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, withPreset, 1, "POST", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, withPreset, 0, "GET", "Content-Type", "text/plain"))
+	assert.True(t, flushed(t, withPreset, 0, "POST", "Content-Type", "text/event-stream; charset=utf-8"))
+	assert.True(t, flushed(t, withPreset, 0, "POST", "X-Accel-Buffering", "no"))
+}
+
 // buffering passes on whatever next has written as a complete reply, as nginx does with HTTP/1.0.
 func buffering(next nethttp.Handler) nethttp.HandlerFunc {
 	return func(w nethttp.ResponseWriter, r *nethttp.Request) {

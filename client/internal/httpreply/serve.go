@@ -23,6 +23,7 @@ const trailerKey = http.TrailerPrefix + carry.KeyReceipt
 // Serve calls next for the call in, whose context r has.
 func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next http.HandlerFunc) {
 	w := &writer{base: base, in: in, scope: inflight.ScopeOf(r.Context()), head: r.Method == http.MethodHead}
+	w.unframed = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
 	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
 	r = w.watchForwarding(r)
 	before := maps.Clone(base.Header())

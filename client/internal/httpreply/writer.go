@@ -8,10 +8,12 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/preset"
 )
 
 // How much of a body is held back, in bytes.
@@ -29,6 +31,8 @@ type writer struct {
 	scope  *inflight.Scope
 	prefix string // of the transaction's receipts
 	head   bool   // the request's method is HEAD
+	// unframed: the request may write and came over HTTP/1.0, where the reply of a process that dies looks complete.
+	unframed bool
 
 	// mu is needed because a task of tm.Go may write while the handler returns.
 	mu       sync.Mutex
@@ -128,11 +132,21 @@ func (w *writer) FlushError() error {
 		if complete := w.head || w.bodyless() || w.written == w.length; complete && w.scope.HasTasks() {
 			return nil // the caller would go on without them
 		}
+		if w.ignoresFlush() {
+			return nil
+		}
 		if err := w.release(); err != nil {
 			return err
 		}
 	}
 	return http.NewResponseController(w.base).Flush()
+}
+
+// ignoresFlush reports whether an unframed reply waits for its handler. nginx, which speaks HTTP/1.0 by default, would
+// buffer it anyway, unless the handler declares a stream.
+func (w *writer) ignoresFlush() bool {
+	declared := strings.HasPrefix(w.header.Get("Content-Type"), "text/event-stream") || w.header.Get("X-Accel-Buffering") == "no"
+	return w.unframed && !w.sent && !declared && w.scope.Has(preset.FinishedCalls)
 }
 
 // release passes on what the handler has written so far.
