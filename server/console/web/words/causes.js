@@ -56,8 +56,8 @@ export const causes = {
   // Calls and their replies.
   "in a retry, the call {Call} has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back":
     "重试时，调用 {Call} 没有做任何工作就成功了，它的应答可能是已回滚的那次尝试留下的",
-  ": let that service keep its idempotency records in its database, or give each attempt a new key":
-    "：请让该服务把幂等记录保存在自己的数据库中，或为每次尝试使用新的键",
+  ": if that service keeps its idempotency records outside of its database, move them there, or give each attempt a new key":
+    "：如果该服务把幂等记录保存在其数据库之外，请把它们移入数据库，或为每次尝试使用新的键",
   " answered 202 Accepted before it had done any work": " 还没有做任何工作就应答了 202",
   "a call has {header}, but has lost ": "某个调用带有 {header}，却丢失了 ",
   "the reply has no receipt, so the service may have worked outside of the transaction": "应答中没有回执，该服务可能在事务之外做了工作",
