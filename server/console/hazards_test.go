@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -28,8 +27,6 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"
-	"github.com/qiao-tx/qiao/server/config"
-	"github.com/qiao-tx/qiao/server/daemon"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -40,7 +37,8 @@ func TestHazardsInTheConsole(t *testing.T) {
 	testenv.Integration(t)
 	tools(t)
 	chromium := browser(t)
-	s := newShop(&world{T: t, address: serverWithHistory(t), driver: "pgx"})
+	server := testenv.Qiao(t, "--disk-reserve-mib", "0") // or a full disk would add a warning
+	s := newShop(&world{T: t, address: server.Address(), driver: "pgx"})
 	for i := range 20 {
 		s.order(s.safe, fmt.Sprint("A-", i), s.call("/TAKE"))
 	}
@@ -70,38 +68,6 @@ func TestHazardsInTheConsole(t *testing.T) {
 	answer, err := json.Marshal(seen)
 	require.NoError(t, err)
 	run(t, []string{"CONSOLE=http://" + s.address, "CHROMIUM=" + chromium, "SEEN=" + string(answer)}, "node", "--test", "dev/hazards.js")
-}
-
-// serverWithHistory runs what qiao server does by default.
-func serverWithHistory(t *testing.T) string {
-	cfg := config.Default()
-	cfg.Listen = "127.0.0.1:0"
-	cfg.Data = t.TempDir()
-	cfg.DiskReserveMiB = 0 // or a full disk would add a warning
-	serving := make(chan string, 1)
-	logger := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == "advertised" {
-			serving <- a.Value.String()
-		}
-		return a
-	}}))
-	ctx, stop := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		assert.NoError(t, daemon.Run(ctx, cfg, logger, daemon.Parts{OpenStore: daemon.OpenEmbedded}))
-	}()
-	t.Cleanup(func() {
-		stop()
-		<-ended
-	})
-	select {
-	case address := <-serving:
-		return address
-	case <-ended:
-		t.FailNow()
-		return ""
-	}
 }
 
 // shop is an order service with the preset and one without, and the stock service that they call.
