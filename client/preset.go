@@ -46,7 +46,7 @@ func (cfg Config) withPreset() (Config, error) {
 		return cfg, err
 	}
 	if all == 0 && cfg.Without != 0 {
-		return cfg, errors.New("Without turns parts of a preset off: set Preset, or leave Without out")
+		return cfg, errors.New("there is no preset for Without to change: set Preset, or leave Without out")
 	}
 	s := all &^ cfg.Without
 	if cfg.TM.IgnoreRunningCalls {

@@ -39,6 +39,9 @@ type Node struct{ system *system }
 
 func (n *Node) Run(ctx context.Context, id string) (string, error) { return n.system.answer(ctx, id) }
 
+// withoutIDL tells dubbo-go that there is no generated code.
+type withoutIDL struct{}
+
 // unreliableFilter is deliver as a provider's filter.
 type unreliableFilter struct{ system *system }
 
@@ -87,8 +90,8 @@ func (s *system) addDubboRoute(t *testing.T, name string, serverProtocol protoco
 
 	consumer, err := client.NewClient(client.SetClientApplication(application), client.WithClientRequestTimeout(longTimeout))
 	require.NoError(t, err)
-	conn, err := consumer.Dial(iface, client.WithURL(name+"://"+address.String()), client.WithFilter(dubbo.ConsumerFilter),
-		clientProtocol, client.WithSerialization(constant.Hessian2Serialization), client.WithIDL(constant.NONIDL))
+	conn, err := consumer.NewService(new(withoutIDL), client.WithInterface(iface), client.WithURL(name+"://"+address.String()),
+		client.WithFilter(dubbo.ConsumerFilter), clientProtocol, client.WithSerialization(constant.Hessian2Serialization))
 	require.NoError(t, err)
 	s.routes = append(s.routes, &route{name: "dubbo-go, " + name, call: func(ctx context.Context, n *node) (reply string, err error) {
 		err = conn.CallUnary(ctx, []any{n.id}, &reply, "Run", client.WithCallRequestTimeout(longTimeout))
