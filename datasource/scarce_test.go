@@ -79,6 +79,8 @@ func TestHiddenFunctionsNeedNoSecondConnection(t *testing.T) {
 		"CREATE FUNCTION spend() RETURNS INT BEGIN INSERT INTO calls VALUES (1); RETURN 7; END",
 	}, func(s, admin *shop) {
 		ctx, end := s.begin()
+		// The first write reads the table's schema, with EXPLAINs that the server counts as writes.
+		assert.NoError(s, s.autocommit("UPDATE stock SET n = tally()")(ctx))
 		for function, want := range map[string]error{"tally()": nil, "spend()": datasource.ErrUnsupported} {
 			assert.ErrorIs(s, s.db.QueryRowContext(ctx, "SELECT "+function).Scan(new(int)), want)
 			for _, statement := range []string{"SELECT " + function, "UPDATE stock SET n = " + function} {

@@ -26,7 +26,18 @@ func (q Catalog) Query(ctx context.Context, query string, args ...any) ([][]any,
 		}
 		s.tx.readCatalog = true
 	}
-	return s.Query(ctx, query, args...)
+	rows, err := s.Query(ctx, query, args...)
+	if err == nil {
+		s.noteExplained(query)
+	}
+	return rows, err
+}
+
+// noteExplained follows a query that has succeeded. The server counts the EXPLAIN of a write as that write.
+func (s *Session) noteExplained(query string) {
+	if statement, explains := strings.CutPrefix(query, "EXPLAIN "); explains {
+		s.noteIfWrite(statement)
+	}
 }
 
 func (q Catalog) needsSide(query string) bool {
@@ -66,7 +77,13 @@ func (q Catalog) QueryBatch(ctx context.Context, queries []string, args [][]any)
 	if len(s.checks) > 0 { // they go first, and their errors must not pass for those of the batch
 		return nil, errors.ErrUnsupported
 	}
-	return s.send(ctx, batch)
+	answers, err = s.send(ctx, batch)
+	if err == nil {
+		for _, query := range queries {
+			s.noteExplained(query)
+		}
+	}
+	return answers, err
 }
 
 // TakeCatalogSnapshot reports whether the Catalog may have started the transaction's snapshot, for lack of another

@@ -82,10 +82,14 @@ func (s *Session) Exec(ctx context.Context, query string, args ...any) (int64, e
 	if err := s.Flush(ctx); err != nil {
 		return 0, err
 	}
+	s.noteIfWrite(query)
+	return s.Driver.Exec(ctx, query, args...)
+}
+
+func (s *Session) noteIfWrite(query string) {
 	if verb := sqlparse.Verb(s.Dialect.ID(), query); verb == "INSERT" || verb == "UPDATE" || verb == "DELETE" {
 		s.NoteWrite()
 	}
-	return s.Driver.Exec(ctx, query, args...)
 }
 
 // Run sends a statement of the application.
