@@ -14,9 +14,9 @@ import (
 // revokeWait bounds the requests of revoke, which delay the end of a reply.
 const revokeWait = 5 * time.Second
 
-// revoke tells the coordinator what the handler's provisional receipt no longer stands for. A proxy may drop the final
-// receipt, and turn a broken reply into a complete one. The reply ends only afterwards, so a caller that reads all of it
-// cannot commit first.
+// revoke tells the coordinator which parts of the handler's provisional receipt are void, because a proxy may drop the
+// final receipt and turn a broken reply into a complete one. The reply ends only afterwards, so a caller that reads all
+// of it cannot commit first.
 func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	if errors.Is(ctx.Err(), context.Canceled) { // the caller has stopped reading, as it may, and that is what fails a handler
 		return
