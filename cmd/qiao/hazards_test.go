@@ -196,8 +196,9 @@ func TestAHazardNamesItsOrder(t *testing.T) {
 	h.failsWith("stored-reply", "tx", "history", "--warning", "some")
 }
 
+// This test is not parallel: the XID names the leader, to which no client is connected, so the report goes to the newest
+// client of the process.
 func TestAFollowerFindsTheKeyAndTheWarningOfAnother(t *testing.T) {
-	t.Parallel()
 	c := startCluster(t)
 	_, followers := c.leader()
 	app, err := client.Open(t.Context(), client.Config{Addresses: []string{c.all[followers[0]].address}, ApplicationID: "shop"})
