@@ -59,20 +59,28 @@ func ReadsOf(d schema.Dialect, mode Mode, sql string, kind Kind) (*Reads, error)
 		r.Lock = src.textOf(lock.from, lock.to)
 	}
 	r.Nested = !slices.ContainsFunc(r.blocks, func(b block) bool { return src.tokens[b.whole.from].depth == 0 })
-	if !r.writes {
-		r.Text = r.without(span{0, len(src.tokens)}, lock)
+	r.Text, r.Selects = r.render(lock)
+	r.PlainText = r.Text
+	plain := r.Selects
+	if len(r.added) > 0 {
+		r.added = nil
+		r.PlainText, plain = r.render(lock)
 	}
-	for _, b := range r.blocks {
-		r.Selects = append(r.Selects, r.describe(b, lock))
-	}
-	r.added = nil
-	if !r.writes {
-		r.PlainText = r.without(span{0, len(src.tokens)}, lock)
-	}
-	for i, b := range r.blocks {
-		r.Selects[i].PlainKeys = r.describe(b, lock).Keys
+	for i := range r.Selects {
+		r.Selects[i].PlainKeys = plain[i].Keys
 	}
 	return &r.Reads, nil
+}
+
+// render returns Reads.Text and Reads.Selects, with the locking clauses in r.added.
+func (r *readFinder) render(lock span) (text string, selects []Select) {
+	if !r.writes {
+		text = r.without(span{0, len(r.tokens)}, lock)
+	}
+	for _, b := range r.blocks {
+		selects = append(selects, r.describe(b, lock))
+	}
+	return text, selects
 }
 
 type readFinder struct {

@@ -93,14 +93,16 @@ func parseWrite(d schema.Dialect, query string) *sqlparse.Statement {
 	if !slices.Contains([]string{"INSERT", "UPDATE", "DELETE"}, sqlparse.Verb(d, query)) {
 		return nil
 	}
-	parse := func() (*sqlparse.Statement, error) { return sqlparse.Parse(d, query) }
-	if d == schema.MySQL {
-		if sqlparse.MySQL == nil || strings.Contains(query, `\`) { // whose meaning depends on the session's mode
-			return nil
-		}
-		parse = func() (*sqlparse.Statement, error) { return sqlparse.MySQL.Parse(query, 0) }
+	var st *sqlparse.Statement
+	var err error
+	switch {
+	case d != schema.MySQL:
+		st, err = sqlparse.Parse(d, query)
+	case sqlparse.MySQL == nil, strings.Contains(query, `\`): // whose meaning depends on the session's mode
+		return nil
+	default:
+		st, err = sqlparse.MySQL.Parse(query, 0)
 	}
-	st, err := parse()
 	if err != nil || st.Joined != nil || len(st.Calls) > 0 {
 		return nil
 	}

@@ -33,10 +33,16 @@ func NameCalls(names []string) CallNames {
 	return CallNames(strings.TrimRight(string(text), " "))
 }
 
-// Of returns the name of the initiator's call with which a path begins, or "".
-func (n CallNames) Of(path string) string {
+// CallNumber returns the number of the initiator's call with which a path begins, counted from 1, or 0.
+func CallNumber(path string) uint64 {
 	first, _, _ := strings.Cut(path, ".")
 	number, _ := strconv.ParseUint(first, 36, 64)
+	return number
+}
+
+// Of returns the name of the initiator's call with which a path begins, or "".
+func (n CallNames) Of(path string) string {
+	number := CallNumber(path)
 	words := strings.Split(string(n), " ")
 	if number == 0 || number > uint64(len(words)) {
 		return ""

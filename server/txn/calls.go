@@ -41,8 +41,7 @@ func callsWithBranches(s *storage.State, calls ext.CallNames) string {
 	kept := make([]string, len(names))
 	size := 0
 	for i := range s.Branches {
-		first, _, _ := strings.Cut(pathOf(&s.Branches[i]), ".")
-		number, _ := strconv.ParseUint(first, 36, 64)
+		number := ext.CallNumber(pathOf(&s.Branches[i]))
 		if number == 0 || number > uint64(len(names)) || kept[number-1] != "" {
 			continue
 		}

@@ -62,7 +62,7 @@ func (st *step) reportLost() {
 		if b := st.s.Branch(a.BranchID); b != nil {
 			st.emit(Lost{
 				BranchID: b.ID, ResourceID: b.ResourceID, BusinessKey: st.s.Global.BusinessKey(),
-				Service: b.Service(), Call: CallOf(st.s.Global.Labels, b), Table: strings.Join(firstTables(b.LockKey), ", "),
+				Service: b.Service(), Call: CallOf(st.s.Global.Labels, b), Table: tableNames(b.LockKey),
 			})
 		}
 	}

@@ -79,7 +79,7 @@ func (st *step) lateWrite(e *Register, cause string) Hazard {
 	h := st.hazard(ext.HazardLateWrite, cause)
 	h.Service = b.Service()
 	h.Call = CallOf(st.s.Global.Labels, b)
-	h.Table = strings.Join(firstTables(e.LockKey), ", ")
+	h.Table = tableNames(e.LockKey)
 	return h
 }
 
@@ -174,7 +174,7 @@ func (m *Mismatch) blame(s *storage.State, offenders []int64, calls ext.CallName
 	m.Offenders = offenders
 	m.Service = first.Service()
 	m.Call = calls.Of(pathOf(first))
-	m.Table = strings.Join(firstTables(first.LockKey), ", ")
+	m.Table = tableNames(first.LockKey)
 	return m
 }
 
@@ -189,6 +189,9 @@ func firstTables(lockKey string) (tables []string) {
 	})
 	return tables
 }
+
+// tableNames returns them as ext.Hazard.Table has them.
+func tableNames(lockKey string) string { return strings.Join(firstTables(lockKey), ", ") }
 
 func inTables(lockKey string) string {
 	tables := firstTables(lockKey)
