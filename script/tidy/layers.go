@@ -266,6 +266,7 @@ func Packages() []Package {
 		{"cmd/qiao/internal/pcap", false, "extracts the bytes of TCP connections from captured packets", nil},
 		{"internal/wiretap", false, "finds the frames in byte streams; a proxy that reports the frames it forwards", []string{"protocol/rpc"}},
 		{"internal/scrape", false, "reads the metrics that a server publishes for Prometheus", nil},
+		{"internal/testing/syncbuf", false, "a log that a test may read while it is written", nil},
 		{"internal/testing/leaks", false, "fails the tests of a package that leave goroutines behind", nil},
 		{"script/suites", false, "runs the checks and tests of make test in parallel, and reports their results", []string{"internal/testing/testenv", "script/tidy"}},
 		{"internal/testing/testenv", false, "starts real databases and other servers for tests", []string{"internal/child", "internal/certs"}},

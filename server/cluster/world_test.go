@@ -1,7 +1,6 @@
 package cluster_test
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
 	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -73,28 +73,10 @@ type node struct {
 	relay       *relay.Relay
 	address     string
 	listening   string
-	log         *syncBuffer
+	log         *syncbuf.Buffer
 	peers       *peers.Registry
 	coordinator *coordinator.Coordinator
 	stop        func()
-}
-
-// syncBuffer is a log that a test may read while it is written.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
 }
 
 // start starts a node and lists it.
@@ -105,7 +87,7 @@ func (w *world) startAt(r *relay.Relay) *node {
 	w.t.Helper()
 	l, err := net.Listen("tcp", testenv.FreeAddress(w.t)) // which nobody else gets when the node is killed
 	require.NoError(w.t, err)
-	n := &node{t: w.t, relay: r, address: r.Address(), listening: l.Addr().String(), log: &syncBuffer{}}
+	n := &node{t: w.t, relay: r, address: r.Address(), listening: l.Addr().String(), log: &syncbuf.Buffer{}}
 	r.LeadTo(n.listening)
 	w.unlist(n.address)
 	w.list(n.address)

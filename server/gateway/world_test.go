@@ -14,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/internal/build"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/frame"
@@ -58,30 +59,12 @@ func (s *scripted) resourcesUp() []string {
 
 func (s *scripted) Stats() coordinator.Stats { return coordinator.Stats{Begun: 42} }
 
-// syncBuffer is a log that a test may read while it is written.
-type syncBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (s *syncBuffer) Write(p []byte) (int, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.Write(p)
-}
-
-func (s *syncBuffer) String() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.b.String()
-}
-
 // world is a server on a port of its own.
 type world struct {
 	*Server
 	t           *testing.T
 	coordinator *scripted
-	log         *syncBuffer
+	log         *syncbuf.Buffer
 	address     string
 	served      chan error
 }
@@ -105,7 +88,7 @@ func newWorld(t *testing.T, adjust func(*Config)) *world {
 
 func newWorldOn(t *testing.T, l net.Listener, adjust func(*Config)) *world {
 	t.Helper()
-	w := &world{t: t, coordinator: &scripted{handle: status}, log: &syncBuffer{}, served: make(chan error, 1)}
+	w := &world{t: t, coordinator: &scripted{handle: status}, log: &syncbuf.Buffer{}, served: make(chan error, 1)}
 	logger := slog.New(slog.NewTextHandler(w.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	cfg := Config{
 		Coordinator: w.coordinator, Peers: peers.New(logger), Logger: logger,

@@ -25,6 +25,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/server/coordinator"
@@ -32,23 +33,6 @@ import (
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/tm"
 )
-
-type sharedLog struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (l *sharedLog) Write(b []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(b)
-}
-
-func (l *sharedLog) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.String()
-}
 
 // recordSpans sets the global provider once, because the SDK's tracer stays with the first one.
 var recordSpans = sync.OnceValue(func() *tracetest.SpanRecorder {
@@ -109,7 +93,7 @@ func (c failedRollback) check(t *testing.T) {
 		"INSERT INTO person VALUES ('private-id', 'private-before')")
 	require.NoError(t, datasource.CreateUndoTable(ctx, plain, c.dialect))
 
-	var ofServer, ofService sharedLog
+	var ofServer, ofService syncbuf.Buffer
 	spans := recordSpans()
 	spans.Reset()
 	server, err := inprocess.Listen(ctx, &ofServer, inprocess.Hooks{Configure: func(cfg *coordinator.Config) { cfg.PollEvery = 10 * time.Millisecond }})
@@ -131,7 +115,7 @@ func (c failedRollback) check(t *testing.T) {
 		run(c.outside...)
 		return errors.New("give up")
 	}))
-	for _, log := range []*sharedLog{&ofServer, &ofService} {
+	for _, log := range []*syncbuf.Buffer{&ofServer, &ofService} {
 		require.Eventually(t, func() bool { return strings.Contains(log.String(), "table ") }, time.Minute, time.Millisecond)
 		assert.NotContains(t, log.String(), "private")
 		assert.Contains(t, log.String(), c.names)

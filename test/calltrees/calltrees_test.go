@@ -18,6 +18,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/server/servertest"
@@ -72,25 +73,7 @@ type application struct {
 	client      *client.Client
 	db          *sql.DB
 	breaker     *gobreaker.CircuitBreaker[string]
-	log         warnings
-}
-
-// warnings collects a log.
-type warnings struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (w *warnings) Write(line []byte) (int, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.text.Write(line)
-}
-
-func (w *warnings) String() string {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.text.String()
+	log         syncbuf.Buffer
 }
 
 func openApplication(t *testing.T, s *system) *application {

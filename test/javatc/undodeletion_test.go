@@ -3,10 +3,8 @@
 package javatc
 
 import (
-	"bytes"
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -16,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/internal/testing/relay"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -23,7 +22,7 @@ import (
 // answer; the connection must go on, and nobody be alarmed: a Java coordinator
 // gives it for TCC actions, too.
 func testUndoDeletion(t *testing.T, tc *coordinator) {
-	var log lockedBuffer
+	var log syncbuf.Buffer
 	e := newEnv(t, tc, client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	e.action(hooks{})
 	var again, orders atomic.Int32
@@ -43,22 +42,4 @@ func testUndoDeletion(t *testing.T, tc *coordinator) {
 	require.NoError(t, e.global(ample, func(ctx context.Context) error { return e.add(ctx, 1, 1) }))
 	assert.Zero(t, again.Load(), "it is the connection of the beginning")
 	assert.NotContains(t, log.String(), "undo")
-}
-
-// lockedBuffer keeps a log.
-type lockedBuffer struct {
-	mu sync.Mutex
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
 }
