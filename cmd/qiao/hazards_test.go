@@ -152,8 +152,10 @@ func TestAnOperatorDecidesOnAnUndoneRow(t *testing.T) {
 	h.requireHazards(ext.HazardAlreadyUndone, 3)
 }
 
+// The next two tests are not parallel. Their XIDs name no address to which a client is connected, so their reports go
+// to the newest client of the process.
+
 func TestAHazardNamesItsOrder(t *testing.T) {
-	t.Parallel()
 	h := stockOnSQLite(t)
 	c, err := client.Open(t.Context(), client.Config{Addresses: []string{h.server.address}, ApplicationID: "stock", TM: tm.Config{Checked: true}})
 	require.NoError(t, err)
@@ -196,8 +198,6 @@ func TestAHazardNamesItsOrder(t *testing.T) {
 	h.failsWith("stored-reply", "tx", "history", "--warning", "some")
 }
 
-// This test is not parallel: the XID names the leader, to which no client is connected, so the report goes to the newest
-// client of the process.
 func TestAFollowerFindsTheKeyAndTheWarningOfAnother(t *testing.T) {
 	c := startCluster(t)
 	_, followers := c.leader()
