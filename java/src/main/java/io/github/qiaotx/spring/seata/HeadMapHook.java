@@ -1,0 +1,39 @@
+package io.github.qiaotx.spring.seata;
+
+import org.apache.seata.core.protocol.MessageType;
+import org.apache.seata.core.protocol.RegisterRMRequest;
+import org.apache.seata.core.protocol.RegisterTMRequest;
+import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.rpc.hook.RpcHook;
+import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
+import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
+import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
+
+/** Writes head maps. Seata loads it as a service, and calls it on the thread that sends a request. */
+public final class HeadMapHook implements RpcHook {
+    @Override
+    public void doBeforeRequest(String address, RpcMessage request) {
+        if (!Coordinator.enabled()) {
+            return;
+        }
+        if (request.getBody() instanceof RegisterTMRequest) {
+            hello(TmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_CLT_RESULT, request);
+        } else if (request.getBody() instanceof RegisterRMRequest) {
+            hello(RmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_RM_RESULT, request);
+        } else if (Coordinator.serves(address)) {
+            Exchange.sending(request);
+        }
+    }
+
+    @Override
+    public void doAfterResponse(String address, RpcMessage request, Object response) {}
+
+    /**
+     * Seata installs its processors and connects in one method, so this is the only moment between the two. Older
+     * nodes ignore the key, and see a plain client.
+     */
+    private static void hello(AbstractNettyRemotingClient client, int answerType, RpcMessage request) {
+        client.registerProcessor(answerType, new HeadMapReader(client), null);
+        request.putHead("qiao-extensions", Coordinator.REQUIRED);
+    }
+}

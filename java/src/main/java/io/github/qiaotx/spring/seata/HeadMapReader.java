@@ -1,0 +1,51 @@
+package io.github.qiaotx.spring.seata;
+
+import io.netty.channel.ChannelHandlerContext;
+import io.netty.channel.ChannelInboundHandlerAdapter;
+import org.apache.seata.core.protocol.AbstractResultMessage;
+import org.apache.seata.core.protocol.MessageFuture;
+import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
+import org.apache.seata.core.rpc.processor.RemotingProcessor;
+
+/**
+ * Reads the head maps of answers, which Seata hands to no hook. It processes the answer to a connection's registration,
+ * and from there joins the connection's pipeline, so that Seata's own processors keep all other messages.
+ */
+final class HeadMapReader implements RemotingProcessor {
+    private final AbstractNettyRemotingClient client;
+
+    HeadMapReader(AbstractNettyRemotingClient client) {
+        this.client = client;
+    }
+
+    @Override
+    public void process(ChannelHandlerContext context, RpcMessage answer) {
+        if (context.pipeline().get(Observer.class) == null) {
+            context.pipeline().addBefore(context.name(), null, new Observer());
+        }
+        Coordinator.welcome(context.channel(), answer.getHeadMap());
+        MessageFuture waiting = client.getFutures().remove(answer.getId());
+        if (waiting != null) { // nobody waits for the registration of a further resource
+            waiting.setResultMessage(answer.getBody());
+        }
+    }
+
+    private final class Observer extends ChannelInboundHandlerAdapter {
+        @Override
+        public void channelRead(ChannelHandlerContext context, Object message) {
+            if (message instanceof RpcMessage answer && answer.getBody() instanceof AbstractResultMessage) {
+                MessageFuture waiting = client.getFutures().get(answer.getId());
+                if (waiting != null) {
+                    Exchange.answered(waiting.getRequestMessage(), answer.getHeadMap());
+                }
+            }
+            context.fireChannelRead(message);
+        }
+
+        @Override
+        public void handlerRemoved(ChannelHandlerContext context) {
+            Coordinator.forget(context.channel());
+        }
+    }
+}
