@@ -1,8 +1,11 @@
 package ext
 
 import (
+	"cmp"
 	"encoding/json"
 	"strings"
+
+	"github.com/qiao-tx/qiao/protocol"
 )
 
 // Guarded reports whether the application data of an AT branch promises that Java either undoes its record exactly or
@@ -66,6 +69,36 @@ func (f BranchFlag) AddTo(applicationData string) string {
 func (f BranchFlag) In(applicationData string) bool {
 	return strings.Contains(applicationData, string(f))
 }
+
+const requestKeyPrefix = `{"qiao-request":`
+
+// WithRequestKey adds a request key to the application data of an AT or XA branch, unless that is no JSON object. This is
+// the place for the keys of all clients but the Go SDK: every release takes a branch with a key of its own for the SDK's.
+func WithRequestKey(applicationData, key string) string {
+	members, isObject := strings.CutPrefix(strings.TrimSpace(cmp.Or(applicationData, "{}")), "{")
+	if !isObject || !json.Valid([]byte("{"+members)) {
+		return applicationData
+	}
+	if strings.TrimSpace(members) != "}" {
+		members = "," + members
+	}
+	quoted, _ := json.Marshal(key) // a string cannot fail
+	return requestKeyPrefix + string(quoted) + members
+}
+
+// RequestKeyIn returns the key that WithRequestKey has added to the data of a branch of type t, or "".
+func RequestKeyIn(t protocol.BranchType, applicationData string) string {
+	value, found := strings.CutPrefix(applicationData, requestKeyPrefix)
+	if !found || !KeyMeansGoSDK(t) {
+		return ""
+	}
+	var key string
+	_ = json.NewDecoder(strings.NewReader(value)).Decode(&key) // what is no string is no key
+	return key
+}
+
+// KeyMeansGoSDK reports whether the coordinator treats a branch of type t differently if it is stored with a request key.
+func KeyMeansGoSDK(t protocol.BranchType) bool { return t == protocol.TypeAT || t == protocol.TypeXA }
 
 // LocksOnlyData is the application data of an AT branch that only holds row locks, and never has an undo record. It is
 // Guarded and has no origin, so any service on the database can finish it.

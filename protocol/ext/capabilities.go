@@ -30,10 +30,11 @@ const (
 	CanWarn     // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
 	CanWaitLong // The node honours the `qiao-timeout` of a Begin.
 	CanRevoke   // The node honours revocations, and the `qiao-xa-failure` of a Commit.
+	SeataUndo   // The client writes and undoes Seata's records, not those of the Go SDK. The node tells the two kinds of client apart.
 )
 
 // capabilityNames has the name of each bit. Extended and Listed have none.
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations", "seata-undo"}
 
 // What this release supports.
 const (
@@ -43,6 +44,12 @@ const (
 
 // Has reports whether c includes all of want.
 func (c Capabilities) Has(want Capabilities) bool { return c&want == want }
+
+// GoSDK reports whether a client writes and undoes the records of the Go SDK. Its releases say that by `qiao` alone.
+func (c Capabilities) GoSDK() bool { return c.Has(Extended) && !c.Has(SeataUndo) }
+
+// SpeaksExtensions reports whether a client reads a Welcome.
+func (c Capabilities) SpeaksExtensions() bool { return c.Has(Extended) || c.Has(SeataUndo) }
 
 // String returns the list as it is sent.
 func (c Capabilities) String() string {
@@ -91,7 +98,7 @@ func (c Capabilities) If(condition bool) Capabilities {
 // Hello is on RegisterTM and RegisterRM.
 type Hello struct {
 	// `qiao` is 1, and turns the extensions on. A client adds its list to each RegisterRM if the node has sent one.
-	// Without a list, the node assumes `inquiry`.
+	// Without a list, the node assumes `inquiry`. A client with `seata-undo` sends the list on both, and leaves `qiao` out.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 	// The secret of the application, on RegisterTM.
 	Token string `head:"qiao-token"`
@@ -116,7 +123,7 @@ func ParseHello(h Head) Hello {
 	return Hello{can, h[protocol.HeadToken], h[protocol.HeadDatabases], h[protocol.HeadServers]}
 }
 
-// Welcome is on the answer to a Hello that has `qiao`. Only the answer to RegisterTM has the list.
+// Welcome is on the answer to a Hello that has `qiao` or `seata-undo`. The answer to RegisterRM has the list only for the latter.
 type Welcome struct {
 	// `qiao` is 1. Without a list, assume `tables`, `sharing` and `claim`, and read `qiao-reserve`: 1 stands for
 	// `reserve`, and `first` for `reserve,reserve-first`. Nodes with a list send that key too.

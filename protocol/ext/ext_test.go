@@ -53,6 +53,7 @@ var examples = []example{
 	golden(ParseHello, Hello{Capabilities: Client, Databases: "a1,,b2"}, "qiao=1&qiao-capabilities=inquiry&qiao-databases=a1,,b2"),
 	golden(ParseHello, Hello{Capabilities: Extended | CanInquire, Token: "secret"}, "qiao=1&qiao-token=secret"),
 	golden(ParseHello, Hello{Capabilities: Extended | Listed}, "qiao=1&qiao-capabilities="),
+	golden(ParseHello, Hello{Capabilities: Listed | SeataUndo}, "qiao-capabilities=seata-undo"),
 	golden(ParseHello, Hello{}, ""),
 	golden(ParseHello, Hello{Servers: "s1@20,"}, "qiao-servers=s1@20,"),
 	golden(ParseWelcome, Welcome{Capabilities: Node}, "qiao=1&qiao-capabilities=reserve,tables,sharing,claim&qiao-reserve=1"),
@@ -121,6 +122,28 @@ func TestGoldenHeads(t *testing.T) {
 	for _, e := range examples {
 		assert.Equal(t, headOf(e.wire), e.encode(e.value), e.wire)
 		assert.Equal(t, e.value, e.decode(headOf(e.wire)), e.wire)
+	}
+}
+
+// An older node knows the Go SDK by `qiao`, and ignores the names of later capabilities.
+func TestOnlyTheGoSDKIsAnnouncedWithQiao(t *testing.T) {
+	announced := Channel{Number: 7, Capabilities: Extended | Listed | SeataUndo}.Head()
+	assert.Equal(t, headOf("qiao-channel=7&qiao-capabilities=seata-undo"), announced)
+}
+
+func TestARequestKeyInApplicationData(t *testing.T) {
+	const key = `k"1~q~zz~`
+	for data, want := range map[string]string{
+		"":                     `{"qiao-request":"k\"1~q~zz~"}`,
+		" { } ":                `{"qiao-request":"k\"1~q~zz~" }`,
+		`{"autoCommit":false}`: `{"qiao-request":"k\"1~q~zz~","autoCommit":false}`,
+	} {
+		assert.Equal(t, want, WithRequestKey(data, key))
+		assert.Equal(t, key, RequestKeyIn(protocol.TypeAT, want))
+		assert.Empty(t, RequestKeyIn(protocol.TypeTCC, want), "that data is the application's")
+	}
+	for _, data := range []string{"[]", "{", "text"} {
+		assert.Equal(t, data, WithRequestKey(data, key))
 	}
 }
 

@@ -45,12 +45,13 @@ const (
 	HazardUndecided      HazardKind = "undecided-answer"
 	HazardRunningCall    HazardKind = "running-call"
 	HazardStoredReply    HazardKind = "stored-reply"
+	HazardFailedXA       HazardKind = "failed-xa-branch"
 	// HazardOther stands for the kinds of later releases.
 	HazardOther HazardKind = "other"
 )
 
 var remedies = map[HazardKind]string{
-	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
+	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set client.Config.Preset so that such transactions roll back; in Java, turn retries off or add Qiao's starter",
 	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated or that fail after they have written",
 	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
 	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
@@ -64,6 +65,7 @@ var remedies = map[HazardKind]string{
 	HazardUndecided:      "if the row's holder rolled back, check what the application did with the statement's answer; if this is frequent, shorten the transactions that hold the row",
 	HazardRunningCall:    "if the application had given the call up, its work may have committed beside that of a fallback; wait for calls, cancel them, or start them with tm.Go; client.Config.Preset refuses this",
 	HazardStoredReply:    "if the transaction committed, check that the call's work was done; keep idempotency records in the service's database, so that they roll back too; client.Config.Preset refuses this",
+	HazardFailedXA:       "unless the service rolled the branch back on purpose, its work is lost: look for a failed PREPARE in the database's log, and redo it; client.Config.Preset and the setting xa-failure-rolls-back refuse this",
 	HazardOther:          "see the log of the application, whose SDK is newer than this server",
 }
 
@@ -81,7 +83,7 @@ func (k HazardKind) WhenRefused() HazardKind {
 // Advisory reports whether correct programs with intact data can cause hazards of this kind.
 // They do not fail qiao doctor.
 func (k HazardKind) Advisory() bool {
-	return k == HazardRefused || k == HazardEarlyReply || k.Warning()
+	return k == HazardRefused || k == HazardEarlyReply || k == HazardFailedXA || k.Warning()
 }
 
 // Harmless reports whether hazards of this kind certainly leave nothing to repair.

@@ -43,13 +43,13 @@ type Channel struct {
 	Address netip.AddrPort `head:"qiao-address"`
 	// Present, and empty, if the client may serve resources that it does not name.
 	Unnamed bool `head:"qiao-unnamed"`
-	// Those of the client. Without a list, assume `inquiry`.
+	// Those of the client. Without a list, assume `inquiry`. Only the Go SDK has `qiao`, by which older nodes know it.
 	Capabilities Capabilities `head:"qiao,qiao-capabilities"`
 }
 
 // Head encodes e.
 func (e Channel) Head() Head {
-	h := put(e.Capabilities.head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
+	h := put(announced(e.Capabilities).head(), protocol.HeadChannel, strconv.FormatUint(e.Number, 10))
 	if e.Address.IsValid() {
 		h[protocol.HeadAddress] = e.Address.String()
 	}
@@ -58,6 +58,9 @@ func (e Channel) Head() Head {
 	}
 	return h
 }
+
+// announced returns the capabilities of a client as other nodes are told.
+func announced(c Capabilities) Capabilities { return c &^ Extended.If(!c.GoSDK()) }
 
 // ParseChannel decodes h.
 func ParseChannel(h Head) (e Channel, err error) {
@@ -69,7 +72,7 @@ func ParseChannel(h Head) (e Channel, err error) {
 			return e, fmt.Errorf("another node sent the address %q, which is invalid: %w", text, err)
 		}
 	}
-	e.Unnamed, e.Capabilities = has(h, protocol.HeadUnnamed), parseCapabilities(h, CanInquire)
+	e.Unnamed, e.Capabilities = has(h, protocol.HeadUnnamed), announced(parseCapabilities(h, CanInquire))
 	return e, nil
 }
 

@@ -14,6 +14,8 @@ type Call struct {
 	// Path is the call's place in the tree of calls: numbers in base 36, each followed by a dot. It is empty if the
 	// initiator takes no receipts.
 	Path string
+	// Trail takes the place of Path below a caller that takes no receipts. It has a step for each handler's run.
+	Trail string
 	// Checked says that the transaction refuses hazards.
 	Checked bool
 	// Retry says that the transaction repeats one that was rolled back.
@@ -27,6 +29,9 @@ func (c Call) String() string {
 	text := c.XID
 	if c.Path != "" {
 		text += ";path=" + c.Path
+	}
+	if c.Trail != "" {
+		text += ";trail=" + c.Trail
 	}
 	if c.Checked {
 		text += ";checked=1"
@@ -47,6 +52,8 @@ func ParseCall(text string) (c Call) {
 		switch name, value, _ := strings.Cut(parameter, "="); {
 		case name == "path" && isPath(value):
 			c.Path = value
+		case name == "trail" && isPath(value):
+			c.Trail = value
 		case name == "checked":
 			c.Checked = value == "1"
 		case name == "retry":
@@ -84,6 +91,18 @@ func ParseMark(requestKey string) (Mark, bool) {
 	}
 	id, err := strconv.ParseUint(scope, 36, 64)
 	return Mark{id, path}, err == nil
+}
+
+// trailPrefix differs from markPrefix, because every release takes a marked branch that no receipt lists for an orphan.
+const trailPrefix = "~t~"
+
+// TrailMark returns the end of the request key for a branch of a handler that has a trail in place of a path.
+func TrailMark(trail string) string { return trailPrefix + trail }
+
+// ParseTrailMark returns the trail of a request key, if it has one.
+func ParseTrailMark(requestKey string) (string, bool) {
+	_, trail, _ := strings.Cut(requestKey, trailPrefix)
+	return trail, isPath(trail)
 }
 
 // Receipt lists the work that a scope knows of: its own, and that of the replies that it has accepted.

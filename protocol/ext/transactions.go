@@ -179,6 +179,7 @@ func ParseOutcome(h Head) (Outcome, bool) {
 // Register is on BranchRegister. If the rows are locked, the answer is Seata's failure, with a Conflict.
 type Register struct {
 	// An idempotency key, unique in the transaction. A repetition gets the id of the first one's branch.
+	// The successful answer to a client with `seata-undo` repeats it. Count a marked branch only then: an older leader may have ignored the key.
 	RequestKey string `head:"qiao-request"`
 	// How long the node may keep the request until the rows are free. It may refuse sooner, as on a shared store; then
 	// ask again at intervals. Without this key, the node expects such polling.

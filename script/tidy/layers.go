@@ -279,6 +279,7 @@ func Packages() []Package {
 		{"test/alerts", false, "tests the shipped alert rules on the real metrics of incidents; a module of its own", nil},
 		{"test/javaclient", false, "tests with unmodified Java Seata clients, one of them a Spring Boot service", nil},
 		{"internal/testing/javapeer", false, "runs Java programs with a Seata client, for tests", []string{"internal/testing/testenv"}},
+		{"test/starter", false, "tests of the Spring Boot starter", nil},
 		{"test/compat", false, "runs Java clients of eight versions on our coordinator and on Java's; generates docs/compatibility.md", nil},
 		{"test/faults", false, "kills real processes in the middle of real transactions, for tests", nil},
 		{"test/javatc", false, "end-to-end tests of the SDK on an unmodified Java coordinator and on ours", nil},

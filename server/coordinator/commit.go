@@ -31,8 +31,8 @@ func (q *commitRequest) onReply(r txn.Reply, err error) {
 			c.refusal(q.qiao, q.http, r, err))
 		return
 	}
-	head := outcomeHead(q.qiao, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
-	if q.qiao && q.receipt {
+	head := outcomeHead(q.qiao || q.receipt, ext.Outcome{Status: r.Status, NeverCommitted: r.Status == protocol.StatusFinished && c.queue != nil})
+	if q.receipt {
 		maps.Copy(head, ext.Verdict{Compared: true, Mismatch: q.mismatch.Cause, Kind: q.mismatch.Kind, Call: q.mismatch.Call}.Head())
 	}
 	q.reply(&protocol.GlobalCommitResult{TxResult: protocol.OK(), Status: txn.CommitAnswer(r.Status)}, head)

@@ -289,11 +289,15 @@ func (r *registration) onReply(answer txn.Reply, err error) {
 		return
 	}
 	result := &protocol.BranchRegisterResult{TxResult: r.c.head(answer, err, protocol.ExceptionBranchRegisterFailed), BranchID: answer.BranchID}
+	head := r.c.refusal(r.qiao, protocol.IsHTTPClient(r.event.ClientID), answer, err)
 	if result.Code == protocol.ResultSuccess {
 		r.c.stats.branches.Add(1)
+		if !r.qiao {
+			head = ext.Register{RequestKey: r.event.Key()}.Head()
+		}
 	}
 	r.endReservations()
-	r.reply(result, r.c.refusal(r.qiao, protocol.IsHTTPClient(r.event.ClientID), answer, err))
+	r.reply(result, head)
 	r.leave()
 }
 

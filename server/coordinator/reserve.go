@@ -128,7 +128,7 @@ func (c *Coordinator) release(from Caller, x string, head map[string]string, rep
 
 // endReservations comes before the answer to a registration, after which its holder may reserve again.
 func (r *registration) endReservations() {
-	if holder := r.event.RequestKey; holder != "" && r.event.Type == protocol.TypeAT {
+	if holder := r.event.Key(); holder != "" && r.event.Type == protocol.TypeAT {
 		r.c.locks.releaseHolder(r.XID, holder)
 		r.c.tellArbiter(Caller{}, r.XID, protocol.ReleaseHolder, holder)
 	}

@@ -106,6 +106,9 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 	} else if action, ok := actionOfConsumer(id, m); ok { // with credentials, no application may have another's actions ended
 		from.ClientID = s.channel.Provider(action)
 	}
+	if b, ok := m.(*protocol.BranchRegister); ok && !id.Qiao {
+		moveRequestKey(b, head)
+	}
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
 		case op == ext.OpReserve:
@@ -126,6 +129,14 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		}
 	}
 	return s.server.request(from, m, head, reply, id)
+}
+
+// moveRequestKey keeps a branch from being taken for the Go SDK's. It happens here because the leader may be older.
+func moveRequestKey(b *protocol.BranchRegister, head map[string]string) {
+	if key := head[protocol.HeadRequest]; key != "" && ext.KeyMeansGoSDK(b.Type) {
+		b.ApplicationData = ext.WithRequestKey(b.ApplicationData, key)
+		delete(head, protocol.HeadRequest)
+	}
 }
 
 // sharesStore reports whether there may be other nodes, and no log among them.
@@ -170,7 +181,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
 		return
 	}
-	qiao := ext.ParseHello(r.Head).Capabilities.Has(ext.Extended)
+	qiao := ext.ParseHello(r.Head).Capabilities.GoSDK()
 	if err := s.channel.RegisterTM(&m.Identity, qiao); err != nil {
 		return // the connection has ended
 	}
@@ -183,7 +194,7 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 	}
 	s.conn.SpeakAs(r)
 	s.logRegistration("a transaction manager registered", &m.Identity)
-	head := welcome(r, ext.Node|ext.CanWaitLong|ext.CanRevoke|ext.ReserveFirst.If(s.server.sharesStore())|(ext.CanReport|ext.CanWarn).If(s.server.cfg.Hazards != nil), "")
+	head := welcome(r, s.server.capabilities(), "")
 	s.reply(r, &protocol.RegisterTMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, head)
 	if unnamed {
 		s.server.cfg.Coordinator.ApplicationUp(m.ApplicationID)
@@ -235,7 +246,7 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if hello.Capabilities.Has(ext.CanKeepAlive) { // if its host falls silent, the rollbacks must go to another process
 		s.conn.LimitReadIdle(ext.GoneAfter - time.Second)
 	}
-	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, hello.Capabilities.Has(ext.Extended))
+	added, err := s.channel.RegisterRM(&m.Identity, m.ResourceIDs, hello.Capabilities.GoSDK())
 	switch {
 	case errors.Is(err, peers.ErrEnded):
 		return
@@ -257,7 +268,8 @@ func (s *session) registerRM(r rpc.Request, m *protocol.RegisterRM) {
 	if len(added) > 0 || hello.Servers+hello.Databases == "" { // otherwise it only has news of a database
 		s.logRegistration("a resource manager registered", &m.Identity, "resources", protocol.HideCredentials(m.ResourceIDs))
 	}
-	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
+	can := ext.Extended | s.server.capabilities().If(hello.Capabilities.Has(ext.SeataUndo)) // Java sends no RegisterTM on this connection
+	s.reply(r, &protocol.RegisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, can, ""))
 	for _, resource := range added {
 		s.server.cfg.Coordinator.ResourceUp(resource)
 	}
@@ -292,9 +304,15 @@ func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 	s.reply(r, &protocol.UnregisterRMResult{Result: succeeded(), Identified: true, Version: protocol.SeataVersion}, welcome(r, ext.Extended, ""))
 }
 
+// capabilities are those that clients are told.
+func (s *Server) capabilities() ext.Capabilities {
+	const always = ext.Node | ext.CanWaitLong | ext.CanRevoke | ext.SeataUndo
+	return always | ext.ReserveFirst.If(s.sharesStore()) | (ext.CanReport | ext.CanWarn).If(s.cfg.Hazards != nil)
+}
+
 // welcome is the head map of the answer to a registration. Seata's clients get none.
 func welcome(r rpc.Request, can ext.Capabilities, refusal string) map[string]string {
-	if !ext.ParseHello(r.Head).Capabilities.Has(ext.Extended) {
+	if !ext.ParseHello(r.Head).Capabilities.SpeaksExtensions() {
 		return nil
 	}
 	return ext.Welcome{Capabilities: can, Reason: refusal}.Head()

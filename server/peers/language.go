@@ -16,7 +16,7 @@ const waitsForGo = "the rollback waits for a service that opens this database wi
 func (c *Channel) usesGoSDK(goClientID string) bool {
 	can := c.Capabilities()
 	unknown := c.node != "" && !can.Has(ext.Listed)
-	return can.Has(ext.Extended) || unknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
+	return can.GoSDK() || unknown && c.Identity().ApplicationID == ApplicationOf(goClientID)
 }
 
 // within reports whether the kind of client may get a request for a branch of clientID. The caller holds the lock.

@@ -42,6 +42,7 @@ func TestWhoUndoesABranchOfGo(t *testing.T) {
 	}{
 		{"Java under the writer's id", "", "stock", 0, false},
 		{"Java at another node", "b", "stock", ext.Listed, false},
+		{"Java with extensions", "", "stock", ext.Extended | ext.Listed | ext.SeataUndo, false},
 		{"an older SDK", "", "other", ext.Extended, true},
 		{"Go at another node", "b", "other", ext.Client, true},
 		{"the application at an older node", "b", "stock", ext.CanInquire, true},

@@ -58,7 +58,7 @@ func pathOf(b *storage.Branch) string {
 	if r, ok := RevocationOf(b); ok {
 		return r.Path
 	}
-	mark, _ := ext.ParseMark(b.RequestKey)
+	mark, _ := ext.ParseMark(requestKeyOf(b))
 	return mark.Path
 }
 

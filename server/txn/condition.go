@@ -170,9 +170,10 @@ func noOrders(s *storage.State, nothing func(*storage.Branch) bool) bool {
 // or this very one, when the store lost its answer and then found that another node went on.
 func (st *step) registered() *storage.Branch {
 	e := st.event.(*Register)
+	key := e.Key()
 	for i := range st.s.Branches {
 		b := &st.s.Branches[i]
-		if b.ID == e.ID || e.RequestKey != "" && b.RequestKey == e.RequestKey {
+		if b.ID == e.ID || key != "" && requestKeyOf(b) == key {
 			return b
 		}
 	}

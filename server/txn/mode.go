@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -86,8 +87,18 @@ func NeedsPhaseTwo(b *storage.Branch) bool { return !nothingToDo(b) }
 // have.
 func mayHaveCommitted(b *storage.Branch) bool { return b.Type == protocol.TypeAT && !byGoSDK(b) }
 
-// byGoSDK reports whether Qiao's SDK has registered the branch: only its registrations have a key.
+// byGoSDK reports whether Qiao's SDK has registered an AT or XA branch. Other clients' keys are in the application data.
 func byGoSDK(b *storage.Branch) bool { return b.RequestKey != "" }
+
+// requestKeyOf returns the request key of a branch, whichever client has registered it.
+func requestKeyOf(b *storage.Branch) string {
+	return cmp.Or(b.RequestKey, ext.RequestKeyIn(b.Type, b.ApplicationData))
+}
+
+// Key returns the request key of the registration, whichever client has sent it.
+func (e *Register) Key() string {
+	return cmp.Or(e.RequestKey, ext.RequestKeyIn(e.Type, e.ApplicationData))
+}
 
 // nothingToCommit reports whether a branch needs no phase-two request when its transaction commits.
 func nothingToCommit(b *storage.Branch) bool {

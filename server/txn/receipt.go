@@ -75,7 +75,7 @@ func (st *step) hazard(kind ext.HazardKind, cause string) Hazard {
 
 // lateWrite reports a registration that was refused.
 func (st *step) lateWrite(e *Register, cause string) Hazard {
-	b := &storage.Branch{ClientID: e.ClientID, ResourceID: e.ResourceID, RequestKey: e.RequestKey, ApplicationData: e.ApplicationData}
+	b := &storage.Branch{Type: e.Type, ClientID: e.ClientID, ResourceID: e.ResourceID, RequestKey: e.RequestKey, ApplicationData: e.ApplicationData}
 	h := st.hazard(ext.HazardLateWrite, cause)
 	h.Service = b.Service()
 	h.Call = CallOf(st.s.Global.Labels, b)
@@ -116,7 +116,7 @@ func compare(s *storage.State, r *ext.Receipt, calls ext.CallNames) *Mismatch {
 	)
 	for i := range s.Branches {
 		b := &s.Branches[i]
-		mark, ok := ext.ParseMark(b.RequestKey)
+		mark, ok := ext.ParseMark(requestKeyOf(b))
 		if !ok {
 			continue
 		}

@@ -103,7 +103,7 @@ func findRevoked(s *storage.State, receipt *ext.Receipt, calls ext.CallNames) *M
 func workOf(s *storage.State, selects func(ext.Mark) bool) (ids []int64) {
 	for i := range s.Branches {
 		b := &s.Branches[i]
-		if mark, marked := ext.ParseMark(b.RequestKey); marked && hasWork(b) && selects(mark) {
+		if mark, marked := ext.ParseMark(requestKeyOf(b)); marked && hasWork(b) && selects(mark) {
 			ids = append(ids, b.ID)
 		}
 	}
