@@ -3,11 +3,15 @@ package io.github.qiaotx.spring.seata;
 import io.netty.channel.Channel;
 import java.util.Arrays;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.seata.core.rpc.netty.ChannelUtil;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /**
  * What the connected nodes of the coordinator have said of themselves. Like Seata's client, it exists once in a
@@ -17,8 +21,11 @@ public final class Coordinator {
     /** A node without this capability would take the client for Qiao's Go SDK, so it is sent no extension. */
     static final String REQUIRED = "seata-undo";
 
+    private static final Logger LOG = LoggerFactory.getLogger(Coordinator.class);
     private static final Map<Channel, Node> NODES = new ConcurrentHashMap<>();
+    private static final AtomicBoolean WARNED = new AtomicBoolean();
     private static volatile boolean enabled;
+    private static volatile boolean inUse;
 
     private record Node(String address, Set<String> capabilities) {
         boolean supports(String capability) {
@@ -37,11 +44,34 @@ public final class Coordinator {
         return enabled;
     }
 
-    /** Returns whether extensions can be sent, a node is connected, and every connected node has the capability. */
+    /** Returns whether a node has known the starter. That stays so, because calls must not change with a reconnect. */
+    public static boolean inUse() {
+        return inUse;
+    }
+
+    /** Returns whether extensions can be sent, and every connected node has the capability. */
     public static boolean supports(String capability) {
-        return !NODES.isEmpty()
-                && NODES.values().stream().allMatch(node -> node.supports(capability))
-                && !mergesRequests();
+        return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && !mergesRequests();
+    }
+
+    /** Returns what keeps extensions from reaching the coordinator, as far as that is known. */
+    public static Optional<String> problem() {
+        if (mergesRequests()) {
+            return Optional.of("Seata's client merges requests; remove the system properties and the entries of the"
+                    + " configuration centre that set transport.enable*ClientBatchSendRequest");
+        }
+        return NODES.values().stream()
+                .filter(node -> !node.supports(REQUIRED))
+                .map(node -> "the coordinator at " + node.address()
+                        + " is Seata's server or an older Qiao; run the starter's release of Qiao on every node")
+                .findAny();
+    }
+
+    /** Logs the problem, if there is one and none was logged before. */
+    public static void warnOnce() {
+        problem().filter(problem -> !WARNED.getAndSet(true)).ifPresent(problem -> {
+            LOG.warn("Qiao's starter does nothing, because {}", problem);
+        });
     }
 
     /** Returns whether the node at an address, as Seata's hooks are given it, may be sent extensions. */
@@ -56,7 +86,12 @@ public final class Coordinator {
     /** Notes a node's answer to the registration of a connection. */
     static void welcome(Channel channel, Map<String, String> head) {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
-        NODES.put(channel, new Node(ChannelUtil.getAddressFromChannel(channel), Set.copyOf(Arrays.asList(list))));
+        Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Set.copyOf(Arrays.asList(list)));
+        NODES.put(channel, node);
+        if (node.supports(REQUIRED) && !mergesRequests()) {
+            inUse = true;
+        }
+        warnOnce();
     }
 
     static void forget(Channel channel) {

@@ -4,8 +4,11 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.TimeoutException;
 import org.apache.seata.core.protocol.AbstractMessage;
 import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.protocol.transaction.GlobalLockQueryRequest;
+import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 
 /**
  * Adds entries to the head map of the requests that the current thread sends through Seata's client, and reads that of
@@ -41,6 +44,19 @@ public final class Exchange implements AutoCloseable {
         Exchange exchange = new Exchange(type, head);
         INNERMOST.set(exchange);
         return exchange;
+    }
+
+    /** Sends an extension that travels as a lock query without rows, and returns the head map of the answer. */
+    public static Map<String, String> query(String xid, String resource, Map<String, String> head)
+            throws TimeoutException {
+        GlobalLockQueryRequest request = new GlobalLockQueryRequest();
+        request.setXid(xid);
+        request.setResourceId(resource);
+        request.setLockKey("");
+        try (Exchange exchange = open(GlobalLockQueryRequest.class, head)) {
+            RmNettyRemotingClient.getInstance().sendSyncRequest(request);
+            return exchange.answer();
+        }
     }
 
     /** Returns the head map of the answer to the last request. It is empty if there was none. */

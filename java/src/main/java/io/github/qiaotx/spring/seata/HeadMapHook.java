@@ -4,6 +4,7 @@ import org.apache.seata.core.protocol.MessageType;
 import org.apache.seata.core.protocol.RegisterRMRequest;
 import org.apache.seata.core.protocol.RegisterTMRequest;
 import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
 import org.apache.seata.core.rpc.hook.RpcHook;
 import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
@@ -22,18 +23,25 @@ public final class HeadMapHook implements RpcHook {
             hello(RmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_RM_RESULT, request);
         } else if (Coordinator.serves(address)) {
             Exchange.sending(request);
+            markBranch(request);
         }
     }
 
     @Override
     public void doAfterResponse(String address, RpcMessage request, Object response) {}
 
+    private static void markBranch(RpcMessage request) {
+        if (request.getBody() instanceof BranchRegisterRequest branch && request.getHead(RequestKeys.HEAD) == null) {
+            RequestKeys.marked(branch.getXid()).ifPresent(key -> request.putHead(RequestKeys.HEAD, key));
+        }
+    }
+
     /**
-     * Seata installs its processors and connects in one method, so this is the only moment between the two. Older
-     * nodes ignore the key, and see a plain client.
+     * Seata installs its processors and connects in one method, so this is the only moment between the two. The list
+     * goes without the key {@code qiao}, for which an older node would send the undo records of Go.
      */
     private static void hello(AbstractNettyRemotingClient client, int answerType, RpcMessage request) {
         client.registerProcessor(answerType, new HeadMapReader(client), null);
-        request.putHead("qiao-extensions", Coordinator.REQUIRED);
+        request.putHead("qiao-capabilities", Coordinator.REQUIRED);
     }
 }

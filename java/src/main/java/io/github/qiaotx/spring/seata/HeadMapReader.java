@@ -1,10 +1,13 @@
 package io.github.qiaotx.spring.seata;
 
+import io.github.qiaotx.spring.receipt.Scopes;
 import io.netty.channel.ChannelHandlerContext;
 import io.netty.channel.ChannelInboundHandlerAdapter;
+import org.apache.seata.core.protocol.AbstractIdentifyResponse;
 import org.apache.seata.core.protocol.AbstractResultMessage;
 import org.apache.seata.core.protocol.MessageFuture;
 import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
 import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.processor.RemotingProcessor;
 
@@ -21,13 +24,22 @@ final class HeadMapReader implements RemotingProcessor {
 
     @Override
     public void process(ChannelHandlerContext context, RpcMessage answer) {
-        if (context.pipeline().get(Observer.class) == null) {
+        boolean accepted = answer.getBody() instanceof AbstractIdentifyResponse body && body.isIdentified();
+        if (accepted && context.pipeline().get(Observer.class) == null) {
             context.pipeline().addBefore(context.name(), null, new Observer());
+            Coordinator.welcome(context.channel(), answer.getHeadMap());
         }
-        Coordinator.welcome(context.channel(), answer.getHeadMap());
         MessageFuture waiting = client.getFutures().remove(answer.getId());
         if (waiting != null) { // nobody waits for the registration of a further resource
             waiting.setResultMessage(answer.getBody());
+        }
+    }
+
+    /** The answer repeats the key only if the leader has stored it where it will look for marks. */
+    private static void countBranch(RpcMessage request, RpcMessage answer) {
+        String key = answer.getHead(RequestKeys.HEAD);
+        if (key != null && request.getBody() instanceof BranchRegisterRequest branch) {
+            Scopes.all(branch.getXid()).forEach(scope -> scope.confirm(key));
         }
     }
 
@@ -38,6 +50,7 @@ final class HeadMapReader implements RemotingProcessor {
                 MessageFuture waiting = client.getFutures().get(answer.getId());
                 if (waiting != null) {
                     Exchange.answered(waiting.getRequestMessage(), answer.getHeadMap());
+                    countBranch(waiting.getRequestMessage(), answer);
                 }
             }
             context.fireChannelRead(message);

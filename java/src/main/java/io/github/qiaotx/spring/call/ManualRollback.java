@@ -1,0 +1,45 @@
+package io.github.qiaotx.spring.call;
+
+import io.github.qiaotx.spring.seata.Hazard;
+
+/**
+ * Notices calls that follow a rollback by hand. Seata unbinds the XID then, so their work commits alone. A rollback
+ * shows as manual when the same thread ends the transaction again, as {@code @GlobalTransactional} does, or returns from
+ * its handler. Such a call may be deliberate, so it is never refused.
+ *
+ * @param call the name of the first such call, or null
+ */
+public record ManualRollback(String xid, String call) {
+    private static final ThreadLocal<ManualRollback> LAST = new ThreadLocal<>();
+
+    /** Notes that the current thread has rolled a transaction back. */
+    public static void rolledBack(String xid) {
+        LAST.set(new ManualRollback(xid, null));
+    }
+
+    /** Reports a call that the current thread has made since it rolled back the transaction that it leaves. */
+    public static void leaving(String xid) {
+        if (!happened(xid)) {
+            return;
+        }
+        String call = LAST.get().call;
+        LAST.remove();
+        if (call != null) {
+            Hazard.LOST_XID.report(
+                    xid,
+                    "the call " + call + " followed a manual rollback, so its work has committed alone;"
+                            + " throw an exception instead, or return at once");
+        }
+    }
+
+    static boolean happened(String xid) {
+        return LAST.get() != null && LAST.get().xid.equals(xid);
+    }
+
+    static void calling(String name) {
+        ManualRollback last = LAST.get();
+        if (last != null && last.call == null) {
+            LAST.set(new ManualRollback(last.xid, name));
+        }
+    }
+}

@@ -1,0 +1,41 @@
+package io.github.qiaotx.spring.call;
+
+import io.github.qiaotx.spring.receipt.Call;
+import io.github.qiaotx.spring.receipt.OutgoingCall;
+import io.github.qiaotx.spring.receipt.Scope;
+import io.github.qiaotx.spring.receipt.Scopes;
+import io.github.qiaotx.spring.seata.Coordinator;
+import java.util.Optional;
+import org.apache.seata.core.context.RootContext;
+
+/** What every transport does for a call that this service makes. */
+public final class Outgoing {
+    private Outgoing() {}
+
+    /**
+     * Begins a call, unless it is in no transaction. The request must then get the call's XID and header.
+     *
+     * @param name identifies the called method in reports
+     * @param requestXid the XID that the request already has, or null
+     * @param mayWrite false if the call only reads
+     */
+    public static Optional<OutgoingCall> begin(String name, String requestXid, boolean mayWrite) {
+        if (!Coordinator.inUse()) {
+            return Optional.empty();
+        }
+        String xid = requestXid != null ? requestXid : RootContext.getXID();
+        if (xid == null) {
+            if (mayWrite) {
+                ManualRollback.calling(name);
+            }
+            return Optional.empty();
+        }
+        Scope scope = Scopes.current(xid).orElseGet(() -> Scope.ofHandler(Call.of(xid)));
+        return Optional.of(scope.call(name));
+    }
+
+    /** Returns whether the current thread serves a call in a transaction, and has suspended that. */
+    public static boolean isSuspended(String xid) {
+        return Scopes.bound(xid).isPresent() && !xid.equals(RootContext.getXID()) && !ManualRollback.happened(xid);
+    }
+}

@@ -1,0 +1,102 @@
+package io.github.qiaotx.spring.dubbo;
+
+import io.github.qiaotx.spring.call.Outgoing;
+import io.github.qiaotx.spring.receipt.Call;
+import io.github.qiaotx.spring.receipt.OutgoingCall;
+import io.github.qiaotx.spring.receipt.Receipt;
+import io.github.qiaotx.spring.seata.Coordinator;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import org.apache.dubbo.common.constants.CommonConstants;
+import org.apache.dubbo.common.extension.Activate;
+import org.apache.dubbo.rpc.Filter;
+import org.apache.dubbo.rpc.Invocation;
+import org.apache.dubbo.rpc.Invoker;
+import org.apache.dubbo.rpc.Result;
+import org.apache.seata.core.context.RootContext;
+import org.apache.seata.core.model.BranchType;
+
+/** Asks for the receipt of each attempt of a call. It runs inside of the cluster's retries, and of Seata's filter. */
+@Activate(group = CommonConstants.CONSUMER, order = 1000, onClass = "org.apache.seata.core.context.RootContext")
+public final class ConsumerFilter implements Filter {
+    @Override
+    public Result invoke(Invoker<?> invoker, Invocation invocation) {
+        if (!Coordinator.inUse()) {
+            return invoker.invoke(invocation);
+        }
+        Map<String, Object> attachments = invocation.getObjectAttachments();
+        String target = Attachments.target(invoker, invocation);
+        Optional<OutgoingCall> begun = Outgoing.begin(target, xidToSend(attachments), true);
+        if (begun.isEmpty()) {
+            return invoker.invoke(invocation);
+        }
+        OutgoingCall call = begun.get();
+        String sender = Objects.toString(Attachments.get(attachments, Attachments.SENDER), "");
+        String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
+        Attachments.remove(attachments, Call.HEADER);
+        invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + address);
+        if (Attachments.get(attachments, RootContext.KEY_XID) == null) {
+            invocation.setAttachment(RootContext.KEY_XID, call.xid());
+        }
+        try {
+            return invokeKeepingXid(invoker, invocation)
+                    .whenCompleteWithContext((reply, failure) -> settle(call, reply, failure));
+        } catch (RuntimeException e) {
+            call.failed();
+            throw e;
+        }
+    }
+
+    /** Dubbo forwards the XID that a provider has received, even while that has suspended the transaction. */
+    private static String xidToSend(Map<String, Object> attachments) {
+        if (RootContext.inGlobalTransaction()) {
+            return RootContext.getXID();
+        }
+        String attached = Attachments.get(attachments, RootContext.KEY_XID);
+        if (attached == null || !Outgoing.isSuspended(attached)) {
+            return attached;
+        }
+        Attachments.remove(attachments, RootContext.KEY_XID);
+        Attachments.remove(attachments, RootContext.KEY_BRANCH_TYPE);
+        return null;
+    }
+
+    private static String typeOf(Map<String, Object> attachments) {
+        String type = Attachments.get(attachments, RootContext.KEY_BRANCH_TYPE);
+        return type == null || type.equals(BranchType.AT.name()) ? "" : ";type=" + Attachments.escape(type);
+    }
+
+    /** A provider in the same process runs on the caller's thread, and Seata's filter unbinds the XID as it returns. */
+    private static Result invokeKeepingXid(Invoker<?> invoker, Invocation invocation) {
+        String xid = RootContext.getXID();
+        BranchType type = RootContext.getBranchType();
+        try {
+            return invoker.invoke(invocation);
+        } finally {
+            if (xid != null && !RootContext.inGlobalTransaction()) {
+                RootContext.bind(xid);
+                if (RootContext.getBranchType() != type) {
+                    RootContext.bindBranchType(type);
+                }
+            }
+        }
+    }
+
+    private static void settle(OutgoingCall call, Result reply, Throwable failure) {
+        if (failure != null) {
+            call.failed();
+            return;
+        }
+        String receipt = Attachments.get(reply.getObjectAttachments(), Receipt.HEADER);
+        if (receipt != null) { // Dubbo would pass it on in the reply of this service
+            Attachments.remove(reply.getObjectAttachments(), Receipt.HEADER);
+        }
+        if (reply.hasException()) {
+            call.failed();
+        } else {
+            call.succeeded(receipt == null ? List.of() : List.of(receipt));
+        }
+    }
+}

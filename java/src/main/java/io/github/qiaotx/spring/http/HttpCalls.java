@@ -1,0 +1,55 @@
+package io.github.qiaotx.spring.http;
+
+import io.github.qiaotx.spring.call.Outgoing;
+import io.github.qiaotx.spring.receipt.OutgoingCall;
+import java.io.FilterInputStream;
+import java.io.IOException;
+import java.io.InputStream;
+import java.util.Collection;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+
+/** What all HTTP clients do for a call. */
+final class HttpCalls {
+    private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");
+    private static final int FIRST_ERROR = 400;
+
+    private HttpCalls() {}
+
+    /** Begins a call. Its name lacks the URL's credentials and query, because it appears in reports. */
+    static Optional<OutgoingCall> begin(String method, String url, String requestXid) {
+        String name = method + " " + url.replaceFirst("^[^/]*//([^/?]*@)?([^?#]*).*", "$2");
+        return Outgoing.begin(name, requestXid, !SAFE_METHODS.contains(method));
+    }
+
+    /** Records the outcome of a call by the head of its reply. The receipts may be null. */
+    static void settle(OutgoingCall call, int status, Collection<String> receipts) {
+        if (status >= FIRST_ERROR) {
+            call.failed();
+        } else {
+            call.succeeded(receipts == null ? List.of() : receipts);
+        }
+    }
+
+    /** Returns a reply's body, which withdraws the receipt if it breaks: the application sees a failure then. */
+    static InputStream watch(OutgoingCall call, InputStream body) {
+        return new FilterInputStream(body) {
+            @Override
+            public int read() throws IOException {
+                byte[] one = new byte[1];
+                return read(one, 0, 1) < 0 ? -1 : Byte.toUnsignedInt(one[0]);
+            }
+
+            @Override
+            public int read(byte[] buffer, int offset, int length) throws IOException {
+                try {
+                    return in.read(buffer, offset, length);
+                } catch (IOException e) {
+                    call.failed();
+                    throw e;
+                }
+            }
+        };
+    }
+}

@@ -1,0 +1,91 @@
+package io.github.qiaotx.spring.http;
+
+import feign.Capability;
+import feign.Client;
+import feign.Request;
+import feign.Response;
+import io.github.qiaotx.spring.receipt.Call;
+import io.github.qiaotx.spring.receipt.OutgoingCall;
+import io.github.qiaotx.spring.receipt.Receipt;
+import java.io.IOException;
+import java.io.InputStream;
+import java.io.InputStreamReader;
+import java.io.Reader;
+import java.nio.charset.Charset;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.TreeMap;
+import org.apache.seata.core.context.RootContext;
+
+/** Sends the XID with each attempt of a Feign call, and takes its receipt. Feign needs the class to be public. */
+public final class ReceiptCapability implements Capability {
+    @Override
+    public Client enrich(Client client) {
+        return (request, options) -> execute(client, request, options);
+    }
+
+    private static Response execute(Client client, Request request, Request.Options options) throws IOException {
+        Map<String, Collection<String>> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
+        headers.putAll(request.headers());
+        String xid = headers.getOrDefault(RootContext.KEY_XID, List.of()).stream()
+                .findFirst()
+                .orElse(null);
+        Optional<OutgoingCall> begun = HttpCalls.begin(request.httpMethod().name(), request.url(), xid);
+        if (begun.isEmpty()) {
+            return client.execute(request, options);
+        }
+        OutgoingCall call = begun.get();
+        headers.put(RootContext.KEY_XID, List.of(call.xid()));
+        headers.put(Call.HEADER, List.of(call.header()));
+        Request extended = Request.create(
+                request.httpMethod(),
+                request.url(),
+                headers,
+                request.body(),
+                request.charset(),
+                request.requestTemplate());
+        try {
+            Response response = client.execute(extended, options);
+            HttpCalls.settle(call, response.status(), response.headers().get(Receipt.HEADER));
+            return watched(response, call);
+        } catch (IOException | RuntimeException e) {
+            call.failed();
+            throw e;
+        }
+    }
+
+    private static Response watched(Response response, OutgoingCall call) throws IOException {
+        Response.Body body = response.body();
+        if (body == null || body.isRepeatable()) {
+            return response;
+        }
+        return response.toBuilder()
+                .body(new Watched(body, HttpCalls.watch(call, body.asInputStream())))
+                .build();
+    }
+
+    /** Closing it closes the client's own body, which may do more than close the stream. */
+    private record Watched(Response.Body body, InputStream asInputStream) implements Response.Body {
+        @Override
+        public Integer length() {
+            return body.length();
+        }
+
+        @Override
+        public boolean isRepeatable() {
+            return false;
+        }
+
+        @Override
+        public Reader asReader(Charset charset) {
+            return new InputStreamReader(asInputStream, charset);
+        }
+
+        @Override
+        public void close() throws IOException {
+            body.close();
+        }
+    }
+}

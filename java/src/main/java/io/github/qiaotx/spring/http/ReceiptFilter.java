@@ -1,0 +1,140 @@
+package io.github.qiaotx.spring.http;
+
+import io.github.qiaotx.spring.call.Incoming;
+import io.github.qiaotx.spring.receipt.Call;
+import io.github.qiaotx.spring.receipt.Receipt;
+import io.github.qiaotx.spring.receipt.Scopes;
+import io.github.qiaotx.spring.seata.Coordinator;
+import jakarta.servlet.AsyncEvent;
+import jakarta.servlet.AsyncListener;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletOutputStream;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
+import jakarta.servlet.http.HttpServletResponseWrapper;
+import java.io.IOException;
+import java.io.PrintWriter;
+import java.util.List;
+import org.apache.seata.core.context.RootContext;
+import org.springframework.web.filter.OncePerRequestFilter;
+import org.springframework.web.util.DisconnectedClientHelper;
+
+/** Gives each request in a transaction a scope, and its reply the receipt. It holds back no byte of the reply. */
+final class ReceiptFilter extends OncePerRequestFilter {
+    @Override
+    protected boolean shouldNotFilter(HttpServletRequest request) {
+        return !Coordinator.inUse();
+    }
+
+    @Override
+    protected void doFilterInternal(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
+            throws IOException, ServletException {
+        List<Call> calls = Incoming.calls(request.getHeader(Call.HEADER));
+        String xid = request.getHeader(RootContext.KEY_XID);
+        if (xid != null && !xid.isBlank()) {
+            serve(request, new Reply(response, Incoming.begin(xid, calls)), chain);
+            return;
+        }
+        try {
+            String name = request.getMethod() + " " + request.getRequestURI();
+            Incoming.checkNoneLost(name, calls, request.getHeader(RootContext.KEY_BRANCH_TYPE));
+        } catch (Incoming.LostXidException e) {
+            response.setStatus(HttpServletResponse.SC_BAD_REQUEST);
+            response.setContentType("text/plain;charset=UTF-8");
+            response.getWriter().println(e.getMessage());
+            return;
+        }
+        chain.doFilter(request, response);
+    }
+
+    private static void serve(HttpServletRequest request, Reply reply, FilterChain chain)
+            throws IOException, ServletException {
+        try (Scopes.Binding unused = reply.incoming.bind()) {
+            chain.doFilter(request, reply);
+        } catch (IOException | ServletException | RuntimeException | Error e) {
+            reply.fail(e);
+            throw e;
+        } finally {
+            if (request.isAsyncStarted()) {
+                request.getAsyncContext().addListener(reply);
+            } else {
+                reply.end();
+            }
+        }
+    }
+
+    /** Sets a provisional receipt before anything that can send the headers, and the final one if nothing has. */
+    private static final class Reply extends HttpServletResponseWrapper implements AsyncListener {
+        private final Incoming incoming;
+        private volatile boolean failed;
+
+        Reply(HttpServletResponse response, Incoming incoming) {
+            super(response);
+            this.incoming = incoming;
+        }
+
+        private void mayBegin() {
+            if (!isCommitted()) {
+                incoming.provisionalReceipt().ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
+            }
+        }
+
+        /** A caller may hang up when it has read all that it wants, which is no failure of the handler. */
+        void fail(Throwable cause) {
+            if (cause == null || !DisconnectedClientHelper.isClientDisconnectedException(cause)) {
+                failed = true;
+            }
+        }
+
+        void end() {
+            if (isCommitted()) {
+                incoming.endAfterReply(failed);
+            } else {
+                incoming.end().ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
+            }
+        }
+
+        @Override
+        public ServletOutputStream getOutputStream() throws IOException {
+            mayBegin();
+            return super.getOutputStream();
+        }
+
+        @Override
+        public PrintWriter getWriter() throws IOException {
+            mayBegin();
+            return super.getWriter();
+        }
+
+        @Override
+        public void flushBuffer() throws IOException {
+            mayBegin();
+            super.flushBuffer();
+        }
+
+        @Override
+        public void sendRedirect(String location) throws IOException {
+            mayBegin();
+            super.sendRedirect(location);
+        }
+
+        @Override
+        public void onComplete(AsyncEvent event) {
+            end();
+        }
+
+        @Override
+        public void onError(AsyncEvent event) {
+            fail(event.getThrowable());
+        }
+
+        @Override
+        public void onTimeout(AsyncEvent event) {} // that is how a stream of events usually ends
+
+        @Override
+        public void onStartAsync(AsyncEvent event) {
+            event.getAsyncContext().addListener(this);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+package io.github.qiaotx.spring.receipt;
+
+import java.util.HashMap;
+import java.util.Map;
+import java.util.Optional;
+import java.util.regex.Pattern;
+
+/**
+ * The value of the header {@code Qiao-Call}, as docs/extensions.md specifies it.
+ *
+ * @param parameters those that follow the XID
+ */
+public record Call(String xid, Map<String, String> parameters) {
+    public static final String HEADER = "Qiao-Call";
+
+    static final int MAX_PATH = 48;
+
+    private static final Pattern XID = Pattern.compile("[!-~]{1,200}:[0-9]{1,19}");
+    private static final Pattern PATH = Pattern.compile("[.0-9a-z]{0," + (MAX_PATH - 1) + "}\\.");
+
+    /** Returns the call of a transaction whose initiator takes no receipts. */
+    public static Call of(String xid) {
+        return new Call(xid, Map.of());
+    }
+
+    /** Decodes a header. It is empty unless the text begins with an XID. */
+    public static Optional<Call> parse(String text) {
+        String[] parts = text.strip().split(";", -1);
+        Map<String, String> parameters = new HashMap<>();
+        for (int i = 1; i < parts.length; i++) {
+            String[] pair = parts[i].split("=", 2);
+            parameters.put(pair[0], pair.length == 2 ? pair[1] : "");
+        }
+        return XID.matcher(parts[0]).matches() ? Optional.of(new Call(parts[0], parameters)) : Optional.empty();
+    }
+
+    /** Returns the call's place in the tree of calls. It is empty for the initiator, and if that takes no receipts. */
+    public String path() {
+        return pathIn("path");
+    }
+
+    /** Returns whether the transaction refuses hazards. */
+    public boolean checked() {
+        return "1".equals(parameters.get("checked"));
+    }
+
+    /** Returns the number by which a receipt names the transaction. */
+    String transaction() {
+        return xid.substring(xid.lastIndexOf(':') + 1);
+    }
+
+    /** Returns the header of a call that is made while this one is served. */
+    String child(String path) {
+        StringBuilder text = new StringBuilder(xid);
+        if (!path.isEmpty()) {
+            text.append(";path=").append(path);
+        }
+        if (!pathIn("trail").isEmpty()) {
+            text.append(";trail=").append(pathIn("trail"));
+        }
+        if (checked()) {
+            text.append(";checked=1");
+        }
+        if ("1".equals(parameters.get("retry"))) {
+            text.append(";retry=1");
+        }
+        return text.toString();
+    }
+
+    private String pathIn(String parameter) {
+        String value = parameters.getOrDefault(parameter, "");
+        return isPath(value) ? value : "";
+    }
+
+    static boolean isPath(String text) {
+        return PATH.matcher(text).matches();
+    }
+}

@@ -1,0 +1,108 @@
+package io.github.qiaotx.spring.receipt;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+
+/** The work that a scope knows of, as docs/extensions.md specifies it. All its numbers are unsigned. */
+public final class Receipt {
+    public static final String HEADER = "Qiao-Receipt";
+
+    /** The bytes that a receipt may take in a reply, whose headers proxies limit. */
+    public static final int REPLY_ROOM = 1000;
+
+    /** The bytes that it may take in a commit request. */
+    public static final int COMMIT_ROOM = 16000;
+
+    private static final int RADIX = 36;
+
+    private final String transaction;
+    private final List<String> unverified = new ArrayList<>();
+    private final Map<Long, Long> branchesByScope = new LinkedHashMap<>();
+    private long foldedCount;
+    private long foldedSum;
+
+    Receipt(String transaction) {
+        this.transaction = transaction;
+    }
+
+    /** Decodes a text. It is empty if that is malformed, or of another transaction. */
+    static Optional<Receipt> parse(String transaction, String text) {
+        String[] words = text.strip().split(" +", -1);
+        if (!words[0].equals(transaction) || text.length() > 2 * COMMIT_ROOM) {
+            return Optional.empty();
+        }
+        Receipt receipt = new Receipt(transaction);
+        try {
+            for (int i = 1; i < words.length; i++) {
+                receipt.addWord(words[i]);
+            }
+        } catch (IllegalArgumentException malformed) {
+            return Optional.empty();
+        }
+        return Optional.of(receipt);
+    }
+
+    private void addWord(String word) {
+        String[] pair = word.split(":", -1);
+        if (word.startsWith("?") && Call.isPath(word.substring(1))) {
+            addUnverified(word.substring(1));
+        } else if (pair.length != 2) {
+            throw new IllegalArgumentException(word);
+        } else if (word.startsWith("+")) {
+            foldedCount = Long.parseUnsignedLong(pair[0].substring(1), RADIX);
+            foldedSum = Long.parseUnsignedLong(pair[1], RADIX);
+        } else {
+            addScope(Long.parseUnsignedLong(pair[0], RADIX), Long.parseUnsignedLong(pair[1], RADIX));
+        }
+    }
+
+    void addScope(long scope, long branches) {
+        branchesByScope.putIfAbsent(scope, branches); // a cache may have given one reply twice
+    }
+
+    void addUnverified(String path) {
+        unverified.add(path);
+    }
+
+    void addAll(Receipt other) {
+        other.branchesByScope.forEach(this::addScope);
+        unverified.addAll(other.unverified);
+        foldedCount += other.foldedCount;
+        foldedSum += other.foldedSum;
+    }
+
+    /** Encodes the receipt. Scopes beyond the room are folded, and paths left out, which can hide no mismatch. */
+    public String encode(int room) {
+        StringBuilder text = new StringBuilder(transaction);
+        for (String path : unverified) {
+            if (text.length() < room) {
+                text.append(" ?").append(path);
+            }
+        }
+        long count = foldedCount;
+        long sum = foldedSum;
+        // A scope without a branch cannot be folded, since the coordinator has never seen it. So those come first.
+        List<Map.Entry<Long, Long>> scopes = new ArrayList<>(branchesByScope.entrySet());
+        scopes.sort(Map.Entry.comparingByValue(Long::compareUnsigned));
+        for (Map.Entry<Long, Long> scope : scopes) {
+            if (text.length() < room) {
+                text.append(' ').append(pair(scope.getKey(), scope.getValue()));
+            } else if (scope.getValue() != 0) {
+                count++;
+                sum += scope.getKey();
+            }
+        }
+        return count == 0 ? text.toString() : text + " +" + pair(count, sum);
+    }
+
+    private static String pair(long first, long second) {
+        return base36(first) + ":" + base36(second);
+    }
+
+    static String base36(long number) {
+        return Long.toUnsignedString(number, RADIX);
+    }
+}

@@ -1,0 +1,62 @@
+package io.github.qiaotx.spring.receipt;
+
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+
+/** Finds the scope to which the current thread's work belongs. */
+public final class Scopes {
+    private static final ThreadLocal<Scope> BOUND = new ThreadLocal<>();
+    private static final Map<String, List<Scope>> OPEN = new ConcurrentHashMap<>();
+
+    /** Undoes {@link #bind}. */
+    public interface Binding extends AutoCloseable {
+        @Override
+        void close();
+    }
+
+    private Scopes() {}
+
+    public static void open(Scope scope) {
+        OPEN.merge(
+                scope.xid(),
+                List.of(scope),
+                (some, more) -> Stream.concat(some.stream(), more.stream()).toList());
+    }
+
+    public static void close(Scope scope) {
+        OPEN.computeIfPresent(scope.xid(), (xid, scopes) -> {
+            List<Scope> others = scopes.stream().filter(other -> other != scope).toList();
+            return others.isEmpty() ? null : others;
+        });
+    }
+
+    /** Declares that the current thread runs a handler. */
+    public static Binding bind(Scope scope) {
+        Scope outer = BOUND.get();
+        BOUND.set(scope);
+        return () -> BOUND.set(outer);
+    }
+
+    /** Returns the scope of the handler that the current thread runs in a transaction. */
+    public static Optional<Scope> bound(String xid) {
+        return Optional.ofNullable(BOUND.get()).filter(scope -> scope.xid().equals(xid));
+    }
+
+    /**
+     * Returns the scope of the current thread's work. Applications hand only the XID to their other threads, so these
+     * work for the initiator or, if that is elsewhere, for the transaction's only running handler.
+     */
+    public static Optional<Scope> current(String xid) {
+        List<Scope> scopes = all(xid);
+        return bound(xid)
+                .or(() -> scopes.stream().filter(Scope::isInitiator).findAny())
+                .or(() -> scopes.size() == 1 ? Optional.of(scopes.get(0)) : Optional.empty());
+    }
+
+    public static List<Scope> all(String xid) {
+        return OPEN.getOrDefault(xid, List.of());
+    }
+}
