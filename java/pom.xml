@@ -3,7 +3,7 @@
 
   <groupId>io.github.qiao-tx</groupId>
   <artifactId>qiao-spring-boot-starter</artifactId>
-  <version>0.1.0-SNAPSHOT</version>
+  <version>0-SNAPSHOT</version>
 
   <name>Qiao's Spring Boot starter</name>
   <description>Adds receipts, queued row locks and business keys to Apache Seata's client.</description>
@@ -95,6 +95,11 @@
         <configuration>
           <parameters>true</parameters>
         </configuration>
+      </plugin>
+      <!-- Maven's default is too old to give the same bytes twice. -->
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <version>3.4.2</version>
       </plugin>
       <plugin>
         <artifactId>maven-surefire-plugin</artifactId>
