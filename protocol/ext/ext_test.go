@@ -71,6 +71,7 @@ var examples = []example{
 	golden(ParseBegun, Begun{Verdict: Verdict{Compared: true}}, "qiao-compared=1"),
 	golden(ParseCommit, Commit{Receipt: &Receipt{Transaction: 42, Scopes: []Work{{1295, 2}}}, Checked: true}, "qiao-checked=1&qiao-receipt=42 zz:2"),
 	golden(ParseCommit, Commit{Receipt: &Receipt{Transaction: 42}, Calls: NameCalls([]string{"take", "pay"})}, "qiao-receipt=42&qiao-calls=take pay"),
+	golden(ParseCommit, Commit{Receipt: &Receipt{Transaction: 42}, Periods: "uf", RollbackOnFailedCalls: true}, "qiao-receipt=42&qiao-periods=uf&qiao-failed-calls=1"),
 	golden(ParseCommit, Commit{RollbackOnXAFailure: true}, "qiao-xa-failure=1"),
 	golden(ParseBegin, Begin{RetryOf: "a:8091:42"}, "qiao-retry-of=a:8091:42"),
 	golden(ParseCommit, Commit{}, ""),

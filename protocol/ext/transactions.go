@@ -92,6 +92,11 @@ type Commit struct {
 	// An XA branch that a Seata client has reported as failed rolls the transaction back, as under the setting
 	// `xa-failure-rolls-back`.
 	RollbackOnXAFailure bool `head:"qiao-xa-failure"`
+	// A letter for the time before the first [checkpoint](../tm/DESIGN.md#failed-calls), and one for each checkpoint. Work of
+	// Seata's clients is an orphan in a period `f`, and in a period `v` once a handler has said that a call has failed.
+	Periods Periods `head:"qiao-periods"`
+	// With `qiao-checked`, such orphans roll the transaction back, as does work for a caller that has given up. Otherwise they are only reported.
+	RollbackOnFailedCalls bool `head:"qiao-failed-calls"`
 }
 
 // Head encodes e.
@@ -100,6 +105,7 @@ func (e Commit) Head() Head {
 	if e.Receipt == nil {
 		return h
 	}
+	h = put(h, protocol.HeadPeriods, string(e.Periods), protocol.HeadFailedCalls, flagText(e.RollbackOnFailedCalls))
 	return put(h, protocol.HeadReceipt, e.Receipt.encode(commitRoom), protocol.HeadChecked, flagText(e.Checked), protocol.HeadCalls, string(e.Calls))
 }
 
@@ -110,7 +116,10 @@ func ParseCommit(h Head) Commit {
 		return Commit{RollbackOnXAFailure: onXAFailure}
 	}
 	r, _ := ParseReceipt(h[protocol.HeadReceipt])
-	return Commit{&r, h[protocol.HeadChecked] != "", CallNames(h[protocol.HeadCalls]), onXAFailure}
+	return Commit{
+		Receipt: &r, Checked: h[protocol.HeadChecked] != "", Calls: CallNames(h[protocol.HeadCalls]), RollbackOnXAFailure: onXAFailure,
+		Periods: Periods(h[protocol.HeadPeriods]), RollbackOnFailedCalls: h[protocol.HeadFailedCalls] != "",
+	}
 }
 
 // Verdict is on the successful answer to a checked Begin, and beside the Outcome of a Commit.

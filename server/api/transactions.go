@@ -261,12 +261,13 @@ func (s *Server) summary(state *storage.State) operator.Transaction {
 	return t
 }
 
-// branchesOf yields the branches that operators see. A revocation is only stored as one.
+// branchesOf yields the branches that operators see. Revocations and the events of calls are only stored as such.
 func branchesOf(state *storage.State) iter.Seq[*storage.Branch] {
 	return func(yield func(*storage.Branch) bool) {
 		for i := range state.Branches {
 			b := &state.Branches[i]
-			if _, revokes := txn.RevocationOf(b); !revokes && !yield(b) {
+			_, revokes := txn.RevocationOf(b)
+			if _, event := txn.CallEventOf(b); !revokes && !event && !yield(b) {
 				return
 			}
 		}

@@ -18,7 +18,10 @@ type commitRequest struct {
 }
 
 func (c *Coordinator) commit(from Caller, m *protocol.GlobalCommit, more ext.Commit, reply Replier) {
-	e := txn.Commit{Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked, Calls: more.Calls, RollbackOnXAFailure: more.RollbackOnXAFailure}
+	e := txn.Commit{
+		Only: from.decides(), Receipt: more.Receipt, Checked: more.Checked, Calls: more.Calls, RollbackOnXAFailure: more.RollbackOnXAFailure,
+		Periods: more.Periods, RollbackOnFailedCalls: more.RollbackOnFailedCalls,
+	}
 	c.enqueue(m.XID, e, &commitRequest{c: c, qiao: from.Qiao, http: from.overHTTP(), receipt: more.Receipt != nil, reply: reply})
 }
 

@@ -336,10 +336,6 @@ func (l *lane) release() {
 				}
 			case txn.Lost:
 				l.c.Hazard(l.run.state.Global.ApplicationID, e.Hazard(l.xid))
-			case txn.CommittedWithout:
-				l.c.cfg.Logger.Warn("a transaction commits without a failed XA branch; unless the service rolled it back on purpose, its work is lost: "+
-					"look for a failed PREPARE in the database's log, and set xa-failure-rolls-back",
-					"xid", l.xid, "branch", e.BranchID, "resource", protocol.HideCredentials(e.ResourceID), "client", e.ClientID)
 			case txn.Hazard:
 				l.c.Hazard(l.run.state.Global.ApplicationID, ext.Hazard(e))
 			case txn.Mismatch:

@@ -27,7 +27,7 @@ func TestCommitAfterAFailedXABranch(t *testing.T) {
 
 		x, answer = commitAfter(protocol.BranchPhaseOneFailed)
 		require.Equal(t, protocol.StatusCommitted, answer)
-		require.Contains(t, log.String(), `xa-failure-rolls-back" xid=`+x)
+		require.Contains(t, log.String(), "kind=failed-xa-branch xid="+x)
 
 		x = b.begin(time.Minute)
 		b.ask(java, &protocol.BranchReport{XID: x, BranchID: b.register(x, protocol.TypeXA, "orders", ""), Status: protocol.BranchPhaseOneFailed})

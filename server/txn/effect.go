@@ -80,12 +80,6 @@ type Stopped struct{ Status protocol.GlobalStatus }
 // Resumed tells observers that a transaction which waited for an operator goes on.
 type Resumed struct{}
 
-// CommittedWithout tells observers that a commit leaves out an XA branch whose PREPARE may have failed unnoticed.
-type CommittedWithout struct {
-	BranchID             int64
-	ResourceID, ClientID string
-}
-
 // Hazard tells observers that a transaction may not be atomic, or would not have been.
 type Hazard ext.Hazard
 
@@ -98,11 +92,12 @@ type Mismatch struct {
 	// Offenders are the branches that differ, as far as they are known. Service and Table are those of the first.
 	Offenders      []int64
 	Service, Table string
+	// Unverified: the events of calls have shown the difference, and not the receipt.
+	Unverified bool
 }
 
-func (CommittedWithout) effect() {}
-func (Hazard) effect()           {}
-func (Mismatch) effect()         {}
+func (Hazard) effect()   {}
+func (Mismatch) effect() {}
 
 func (Reply) effect()   {}
 func (Wait) effect()    {}

@@ -61,6 +61,10 @@ type Commit struct {
 	Calls ext.CallNames
 	// RollbackOnXAFailure is that of Machine, for this commit.
 	RollbackOnXAFailure bool
+	// Periods says where the branches can be from that no receipt can list.
+	Periods ext.Periods
+	// RollbackOnFailedCalls extends Checked to the orphans among them.
+	RollbackOnFailedCalls bool
 }
 
 // Rollback asks for the decision to roll back; Only is as in Commit.

@@ -15,7 +15,8 @@ import (
 
 var (
 	mismatched = &condition{"a checked commit's receipt differs from the branches", func(st *step) bool {
-		return st.mismatch != nil && st.event.(Commit).Checked
+		e := st.event.(Commit)
+		return st.mismatch != nil && e.Checked && (!st.mismatch.Unverified || e.RollbackOnFailedCalls)
 	}}
 	mismatchedAndIdle = &condition{"a checked commit's receipt differs and no branch needs a request", func(st *step) bool {
 		return mismatched.holds(st) && idle.holds(st)
@@ -41,7 +42,9 @@ var (
 				found.Branch = h.Offenders[0]
 			}
 			st.emit(found)
-			st.emit(*h)
+			if mismatched.holds(st) || !st.event.(Commit).Checked { // a checked sender takes a mismatch for a refusal
+				st.emit(*h)
+			}
 		}
 	}}
 	// recallMismatch is for a commit whose first answer was lost.
@@ -56,6 +59,11 @@ var (
 		committed := st.s.Outcome == protocol.StatusCommitted || !st.s.Finished() && Commits(st.s)
 		if r, ok := revocationOf(e.ResourceID, e.RequestKey, e.ApplicationData); ok && r.Scope != 0 && committed {
 			st.emit(st.lateWrite(e, "a handler of "+e.ClientID+" has failed after its reply began, and after the transaction had committed"))
+		}
+		if c, ok := callEventOf(e.ResourceID, e.RequestKey); ok && c.Kind == ext.AbandonedWork && committed {
+			h := st.lateWrite(e, "a handler of "+e.ClientID+" has a branch for a caller that had given up, and the transaction has committed")
+			h.Kind = ext.HazardOrphan
+			st.emit(h)
 		}
 		if !committed || e.Claim || ext.LocksOnly(e.ApplicationData) || e.Type == protocol.TypeSaga || IsSaga(st.s) || st.registered() != nil {
 			return
@@ -90,6 +98,16 @@ type tally struct {
 	exempt bool
 	// works: one of its branches would commit something.
 	works bool
+}
+
+// findMismatch returns how the branches of an undecided transaction differ from what its commit should keep, or nil.
+func findMismatch(s *storage.State, e *Commit) *Mismatch {
+	if e.Receipt != nil {
+		if m := compare(s, e.Receipt, e.Calls); m != nil {
+			return m
+		}
+	}
+	return findUnverifiedOrphans(s, e.Periods, e.Calls)
 }
 
 // compare returns how the branches of an undecided transaction differ from a receipt, or nil.

@@ -107,8 +107,8 @@ func (p *Stepper) Step(m *Machine, s *storage.State, now int64, e Event) (Transi
 	if answers, ok := e.(*Answers); ok {
 		st.digest = digestAnswers(st, answers)
 	}
-	if commit, ok := e.(Commit); ok && commit.Receipt != nil && phaseOf(s) == undecided {
-		st.mismatch = compare(s, commit.Receipt, commit.Calls)
+	if commit, ok := e.(Commit); ok && phaseOf(s) == undecided {
+		st.mismatch = findMismatch(s, &commit)
 	}
 	if err := st.run(); err != nil {
 		return Transition{}, err

@@ -264,8 +264,6 @@ func (x *transcript) printEffect(e Effect) {
 		x.printf("decided %s\n", e.Status)
 	case Stopped:
 		x.printf("stopped %s\n", e.Status)
-	case CommittedWithout:
-		x.printf("warn of branch %d\n", e.BranchID)
 	case Hazard:
 		x.printf("hazard %s of %s: %s\n", e.Kind, e.XID, e.Cause)
 	case Mismatch:

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/storage"
 )
 
@@ -46,7 +47,10 @@ var (
 	warnOfFailedXA = action{effect: true, name: "warn of a failed XA branch of a Seata client", run: func(st *step) {
 		for i := range st.s.Branches {
 			if b := &st.s.Branches[i]; mayBeUnprepared(b) {
-				st.emit(CommittedWithout{BranchID: b.ID, ResourceID: b.ResourceID, ClientID: b.ClientID})
+				h := st.hazard(ext.HazardFailedXA, fmt.Sprintf("committed without XA branch %d %s, which had failed", b.ID, origin(b.ClientID, b.ResourceID)))
+				h.Service = b.Service()
+				h.Branch = b.ID
+				st.emit(h)
 				return
 			}
 		}

@@ -14,6 +14,13 @@ export const causes = {
   ", in table {first} and ": "，涉及表 {first}、",
   ", in table ": "，涉及表 ",
   ", behind the call ": "，来自调用 ",
+  ": its caller had hung up or timed out": "：它的调用方已断开连接或已超时",
+  ": a call had failed without a receipt, and no successful one was running": "：某个调用失败且没有回执，当时也没有成功的调用在运行",
+  "a handler of {Client} has a branch for a caller that had given up, and the transaction has committed":
+    "{Client} 的某个处理器为已放弃的调用方注册了分支，而事务已经提交",
+  "a handler has written for a caller that had given up, and the coordinator could not be told: ":
+    "某个处理器为已放弃的调用方做了写入，且未能通知协调器：",
+  "committed without XA branch {id} of {Client} on {Resource}, which had failed": "事务已提交，但不含 {Client} 在 {Resource} 上已失败的 XA 分支 {id}",
   " (orphans in all: {n})": "（孤儿分支共 {n} 个）",
   "the receipt is unreadable or belongs to another transaction, so no branch is accounted for":
     "回执无法读取或属于另一个事务，因此所有分支都没有对应的应答",

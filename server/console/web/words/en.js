@@ -72,6 +72,7 @@ export const en = {
   "hazard.undecided-answer": "Answer from an undecided row",
   "hazard.running-call": "Call still running",
   "hazard.stored-reply": "Stored reply",
+  "hazard.failed-xa-branch": "Failed XA branch",
   "hazard.other": "Other hazard",
 
   "rates": "Transactions per second",

@@ -2,7 +2,7 @@
 
 /** @type {Record<string, string>} */
 export const remedies = {
-  "orphan-branch": "某次调用被重复执行，或在写入之后失败。如果事务已提交，请修正其数据；设置 tm.Config.Checked 可使这类事务回滚。",
+  "orphan-branch": "某次调用被重复执行，或在写入之后失败。如果事务已提交，请修正其数据；设置 client.Config.Preset 可使这类事务回滚；在 Java 中，请关闭重试或加入 Qiao 的 starter。",
   "refused-commit": "事务会回滚，无需修复。如果经常出现，请找出被重复执行或在写入之后失败的调用。",
   "lost-branch": "如果事务已提交，请重做该分支的工作；请使用同步复制。",
   "lost-xid": "让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID。",
@@ -16,5 +16,6 @@ export const remedies = {
   "undecided-answer": "如果该行的持有者已回滚，请检查应用如何使用了该语句的结果；如果经常出现，请缩短持有该行的事务。",
   "running-call": "如果应用已放弃该调用，它的工作可能与降级逻辑的工作一起提交了。请等待调用结束、取消调用，或用 tm.Go 启动它；client.Config.Preset 会拒绝这种情况。",
   "stored-reply": "如果事务已提交，请检查该调用的工作是否已完成。请把幂等记录保存在服务自己的数据库中，使其一同回滚；client.Config.Preset 会拒绝这种情况。",
+  "failed-xa-branch": "除非该服务是有意回滚该分支，否则它的工作已丢失：请在数据库日志中查找失败的 PREPARE，并重做该工作；client.Config.Preset 和设置 xa-failure-rolls-back 会拒绝这种情况。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };

@@ -73,6 +73,7 @@ export const zh = {
   "hazard.undecided-answer": "结果来自未决议的行",
   "hazard.running-call": "调用仍在运行",
   "hazard.stored-reply": "重放的应答",
+  "hazard.failed-xa-branch": "失败的 XA 分支",
   "hazard.other": "其他隐患",
 
   "rates": "每秒事务数",

@@ -1,0 +1,52 @@
+//go:build linux
+
+package javaclient
+
+import (
+	"context"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// The coordinator has its default settings, and a deferred foreign key refuses Java's order at PREPARE.
+func TestAFailedXABranchOfSpringBoot(t *testing.T) {
+	eachBootVersion(t, func(t *testing.T, version string) {
+		// Each case has its own pool: after an XA branch, Java may get a connection that it cannot use.
+		withPreset, without := new(mixed), new(mixed)
+		for _, m := range []*mixed{withPreset, without} {
+			m.dsn, m.url, m.plain = postgreSQL(t)
+			execAll(t, m.plain, "CREATE TABLE orders (code INT REFERENCES code DEFERRABLE INITIALLY DEFERRED)")
+		}
+		tc := testenv.Qiao(t)
+		startBoot(t, tc, version, "XA", withPreset, without)
+		order := func(m *mixed, initiator *client.Client) error {
+			return runInGo(t, initiator, "order", func(ctx context.Context) error {
+				require.Empty(t, m.inJava(xid.FromContext(ctx), "INSERT INTO orders VALUES (2)").Error)
+				_, err := m.goDB.ExecContext(ctx, "UPDATE account SET money = money - 1 WHERE owner = 'ann'")
+				return err
+			})
+		}
+
+		strict, err := client.Open(t.Context(), client.Config{Addresses: []string{tc.Address()}, ApplicationID: "strict", Preset: 1})
+		require.NoError(t, err)
+		assert.ErrorIs(t, order(withPreset, strict), tm.ErrRolledBack)
+		require.NoError(t, strict.Close(t.Context()))
+		assert.Equal(t, 100, accounts(t, withPreset.plain)["ann"])
+		assert.Empty(t, servertest.Hazards(t, tc.Address()))
+
+		require.NoError(t, order(without, without.goApp))
+		assert.Equal(t, 99, accounts(t, without.plain)["ann"])
+		hazards := servertest.Hazards(t, tc.Address())
+		require.Len(t, hazards, 1)
+		assert.Equal(t, "failed-xa-branch", hazards[0].Kind)
+		assert.Equal(t, "boot-service", hazards[0].Examples[0].Service)
+	})
+}
