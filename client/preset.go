@@ -19,6 +19,10 @@ const (
 	// replies over HTTP/1.0 back until their handlers return, and sets tm.Config.RollbackOnFailedCall.
 	// tm.Config.IgnoreRunningCalls turns it off.
 	FinishedCalls = preset.FinishedCalls
+	// SuccessfulCalls extends CheckedCommits to services that know no receipts, such as Java's. A transaction rolls back
+	// if one has written for a call that failed, or has given up a call for which a Go service has written. After a
+	// success without a receipt, the initiator's next call waits for a request to the coordinator.
+	SuccessfulCalls = preset.SuccessfulCalls
 	// FreshReplies fails a retry of tm.Options.Retries in which a call seems to have got the stored reply of an attempt
 	// that was rolled back.
 	FreshReplies = preset.FreshReplies
@@ -72,6 +76,6 @@ func (c *Client) warnOfOlderNode(l *link) {
 	}
 	c.olderNode.Do(func() {
 		c.log.Warn("the coordinator is Seata's or an older Qiao, so in spite of the preset a transaction can commit "+
-			"although an XA branch of Java has failed, or a handler has failed after its reply began; upgrade it", "address", l.address)
+			"although an XA branch or a call of Java has failed, or a handler has failed after its reply began; upgrade it", "address", l.address)
 	})
 }

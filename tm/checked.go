@@ -47,6 +47,8 @@ func (t *Tx) newCheck() *txlabel.Check {
 		commit.Receipt = new(scope.Receipt())
 		commit.Checked = scope.Checked()
 		commit.Calls = scope.CallNames()
+		commit.Periods = scope.Periods()
+		commit.RollbackOnFailedCalls = commit.Periods != "" && scope.Has(preset.SuccessfulCalls)
 	}
 	return &txlabel.Check{Commit: commit}
 }

@@ -12,7 +12,8 @@
 //     first delete those for which [IsKey] holds, so that nothing forwarded competes. Give the outcome to [Outgoing.Done].
 //   - Called: give every key and every value of the message to [Received.Add], call [Policy.Serve], and run the handler
 //     with its context through [Incoming.Run]. If Serve fails, do not call the handler: answer that the request is invalid
-//     (HTTP 400, gRPC INVALID_ARGUMENT), with the error's text.
+//     (HTTP 400, gRPC INVALID_ARGUMENT), with the error's text. If the framework tells when the caller gives up, call
+//     [Incoming.Watch] before Run.
 //
 // [Pairs], [Replace] and [Policy.Join] do the same without receipts, for messages that have no reply.
 //
@@ -29,6 +30,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -80,6 +82,11 @@ const settlesType = "SETTLES"
 
 // Pairs are the keys and values that a call made with ctx carries, nil if it carries none.
 func Pairs(ctx context.Context) [][2]string {
+	inflight.ScopeOf(ctx).HandOn()
+	return pairsOf(ctx)
+}
+
+func pairsOf(ctx context.Context) [][2]string {
 	if c, ok := From(ctx); ok {
 		return [][2]string{{xid.Key, c.XID}, {xid.KeyBranchType, c.BranchType}}
 	}
@@ -93,7 +100,12 @@ func Pairs(ctx context.Context) [][2]string {
 // to add. An XID that a confirm, a cancel or a compensation has set by hand stays: the coordinator's request has no
 // headers that could have been forwarded by mistake.
 func Replace(ctx context.Context, header map[string][]string) [][2]string {
-	pairs := Pairs(ctx)
+	inflight.ScopeOf(ctx).HandOn()
+	return replace(ctx, header)
+}
+
+func replace(ctx context.Context, header map[string][]string) [][2]string {
+	pairs := pairsOf(ctx)
 	if pairs == nil {
 		return nil
 	}
@@ -138,7 +150,8 @@ type Policy struct {
 type Received struct {
 	xids      []string
 	types     []string
-	calls     []ext.Call
+	calls     []receivedCall
+	sender    sender
 	malformed error // the first value that is no string, or too long
 }
 
@@ -146,18 +159,19 @@ type Received struct {
 func Headers(header map[string][]string) *Received {
 	r := new(Received)
 	for key, values := range header {
-		if IsKey(key) { // Add would have each call copy all others to the heap
+		if IsKey(key) || isSenderKey(key) { // Add would have each call copy all others to the heap
 			r.Add(key, values)
 		}
 	}
 	return r
 }
 
-// Add notes a key, in any letter case, and its value; keys that are not the
-// transaction's are ignored. Dubbo's attachments may be of any type: a string or
+// Add notes a key, in any letter case, and its value; keys that say nothing
+// about the transaction are ignored. Dubbo's attachments may be of any type: a string or
 // several of them, []string or []any, are taken, anything else is malformed.
 // Values that a proxy joined with commas count as several.
 func (r *Received) Add(key string, value any) {
+	r.sender.add(key, value)
 	if !IsKey(key) {
 		return
 	}
@@ -197,7 +211,7 @@ func (r *Received) add(key, value string) {
 			r.xids = append(r.xids, one)
 		case isCallKey(key):
 			if c := ext.ParseCall(one); check(c.XID) == nil {
-				r.calls = append(r.calls, c)
+				r.calls = append(r.calls, receivedCall{c, one})
 			}
 		default:
 			r.types = append(r.types, one)
@@ -206,13 +220,13 @@ func (r *Received) add(key, value string) {
 }
 
 // callOf returns what KeyCall says of transaction x. A service that does not know the header may have forwarded another's.
-func (r *Received) callOf(x string) (_ ext.Call, found bool) {
+func (r *Received) callOf(x string) (_ receivedCall, found bool) {
 	for _, c := range r.calls {
 		if c.XID == x {
 			return c, true
 		}
 	}
-	return ext.Call{XID: x}, false
+	return receivedCall{Call: ext.Call{XID: x}}, false
 }
 
 func (r *Received) reject(key string, value any) {
@@ -231,7 +245,7 @@ func (r *Received) refuse(key, what string) {
 // remedy.
 func (p Policy) Join(ctx context.Context, r *Received) (context.Context, error) {
 	if r.lostXID() {
-		return p.joinLost(ctx, r.calls)
+		return p.joinLost(ctx, r.ownCalls())
 	}
 	c, err := r.call()
 	if err == nil && c.XID != "" {

@@ -20,6 +20,9 @@ type Incoming struct {
 	// nested says that an outer filter ends the scope.
 	nested bool
 	relay  func() *Outgoing
+	// stopWatch is nil unless Watch has taken effect. If the caller has given up, it returns when the coordinator has been
+	// told, with the error of that request.
+	stopWatch func() error
 }
 
 // Serve is like Join, but also collects the receipt of the handler's work. Call the handler through [Incoming.Run].
@@ -36,8 +39,12 @@ func (p Policy) Serve(ctx context.Context, r *Received) (context.Context, *Incom
 	if !asked && len(r.xids) == 0 { // a handler that is called directly, with its caller's context
 		return joined, nil, nil
 	}
-	inside, scope := inflight.Enter(joined, call)
-	in := &Incoming{call: call, scope: scope, asked: asked}
+	enter := inflight.Enter
+	if call.forwardedBy(r.sender) {
+		enter = inflight.EnterForwarded
+	}
+	inside, scope := enter(joined, call.Call)
+	in := &Incoming{call: call.Call, scope: scope, asked: asked}
 	in.relay = sync.OnceValue(func() *Outgoing {
 		relayed := inflight.NewCall(inside)
 		relayed.Withdraw()
@@ -67,6 +74,8 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		final, failure := in.scope.End(ctx)
 		in.scope.StopTasks(ctx, slog.Default())
 		in.revoke(ctx, failure != nil)
+		in.reportLostCall(ctx)
+		in.endWatch(ctx)
 		if err == nil {
 			err = failure
 		}
@@ -84,7 +93,11 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 // Provisional returns the receipt for headers that leave while the handler runs, or "" if none is needed.
 // The receipt of Run then belongs in the trailers.
 func (in *Incoming) Provisional() string {
-	if in == nil || !in.asked {
+	if in == nil {
+		return ""
+	}
+	in.Unwatch() // a caller may stop reading when it has all that it wants
+	if !in.asked {
 		return ""
 	}
 	return in.scope.Provisional().String()

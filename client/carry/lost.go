@@ -19,7 +19,7 @@ var ErrLostXID = errors.New("a call has " + KeyCall + ", but has lost " + xid.Ke
 func (r *Received) lostXID() bool {
 	// An older SDK replaces a forwarded XID in phase two, and leaves KeyCall.
 	settling := slices.ContainsFunc(r.types, func(t string) bool { return strings.HasPrefix(t, settles) })
-	return len(r.calls) > 0 && len(r.xids) == 0 && r.malformed == nil && !settling
+	return len(r.xids) == 0 && len(r.ownCalls()) > 0 && r.malformed == nil && !settling
 }
 
 // joinLost is Join for a call of which only calls has arrived.

@@ -59,6 +59,7 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 		o.value = outer.value
 		return ctx, o
 	}
+	checkpoint(ctx)
 	o.call = inflight.NewCall(ctx)
 	o.call.Describe(name, "")
 	o.value = o.call.Header()
@@ -77,7 +78,7 @@ func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
 
 // Replace is like the function [Replace], but its pairs also ask for a receipt. header may be nil.
 func (o *Outgoing) Replace(header map[string][]string) [][2]string {
-	pairs := Replace(o.context(), header)
+	pairs := replace(o.context(), header)
 	if pairs == nil {
 		return nil
 	}
@@ -117,6 +118,14 @@ func (o *Outgoing) MayBeCached() {
 	o.reads = true
 }
 
+// MayOutlast declares that the service may go on working after the last Done, as with a stream or a one-way call.
+// Work without marks is then not blamed on another call that fails.
+func (o *Outgoing) MayOutlast() {
+	if o.call != nil {
+		o.call.MayOutlast()
+	}
+}
+
 func (o *Outgoing) onlyReads() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -141,7 +150,7 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 	o.stored = o.stored || kind == foreign
 	switch {
 	case err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx)):
-		o.call.Withdraw()
+		o.fail(ctx, receipt)
 	case o.receipt != nil:
 		o.call.Accept(*o.receipt)
 	case o.stored && o.reads:
@@ -157,6 +166,19 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 		o.call.Unverified()
 	}
 	return err
+}
+
+// fail records a failure whose marked work does not count. receipt is that of the reply, or nil.
+func (o *Outgoing) fail(ctx context.Context, receipt *ext.Receipt) {
+	switch {
+	case receipt != nil && len(receipt.Unverified) == 0:
+		o.call.Withdraw()
+	case inflight.AcceptsErrors(ctx) && ctx.Err() == nil: // without a receipt, a service's error looks like a lost reply
+		o.call.Withdraw()
+		inflight.ScopeOf(ctx).HandOn()
+	default:
+		o.call.Lose()
+	}
 }
 
 // receiptKind says what a reply has under KeyReceipt.

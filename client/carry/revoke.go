@@ -28,11 +28,21 @@ func (in *Incoming) revoke(ctx context.Context, failed bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), revokeWait)
 	defer cancel()
 	for _, r := range revocations {
-		c := r.Claim()
-		_, err := claim.FirstAs(ctx, claim.Request{XID: in.call.XID, Service: ext.RevocationService, ID: c.RequestKey}, c.Delivery)
-		if failed && err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported) {
+		err := store(ctx, in.call.XID, ext.RevocationService, r.Claim())
+		if failed && unheard(err) {
 			cause := fmt.Sprintf("a handler has failed after its reply began, and the coordinator could not be told: %v", err)
 			hazard.Report(ctx, ext.Hazard{Kind: ext.HazardOrphan, XID: in.call.XID, Cause: cause})
 		}
 	}
+}
+
+// store has the coordinator keep c among the branches of transaction x.
+func store(ctx context.Context, x, service string, c ext.Claim) error {
+	_, err := claim.FirstAs(ctx, claim.Request{XID: x, Service: service, ID: c.RequestKey}, c.Delivery)
+	return err
+}
+
+// unheard reports whether an error of store means that a coordinator which takes claims may know nothing of this one.
+func unheard(err error) bool {
+	return err != nil && !errors.Is(err, claim.ErrDecided) && !errors.Is(err, errors.ErrUnsupported)
 }

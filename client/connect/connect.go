@@ -17,6 +17,7 @@ import (
 	nethttp "net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	goconnect "connectrpc.com/connect"
 
@@ -109,6 +110,7 @@ func (interceptor) WrapStreamingClient(next goconnect.StreamingClientFunc) gocon
 			return next(ctx, spec)
 		}
 		ctx, call := carry.Send(ctx, spec.Procedure, nil)
+		call.MayOutlast()
 		conn := next(ctx, spec)
 		again := func() { write(call, conn.RequestHeader()) }
 		again() // for later interceptors
@@ -160,6 +162,15 @@ func (i interceptor) serve(ctx context.Context, header nethttp.Header) (context.
 	}
 	if in != nil {
 		header.Del(carry.KeyCall) // a handler that forwards it would not return the receipt
+		in.Watch(ctx, callersDeadline(ctx, header))
 	}
 	return ctx, in, nil
+}
+
+// callersDeadline returns the deadline of ctx if the request has a time-out. Any other is the server's own.
+func callersDeadline(ctx context.Context, header nethttp.Header) (deadline time.Time) {
+	if header.Get("Connect-Timeout-Ms") != "" || header.Get("Grpc-Timeout") != "" {
+		deadline, _ = ctx.Deadline()
+	}
+	return deadline
 }

@@ -61,6 +61,9 @@ func invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.
 		op.Done(err)
 		return &result.RPCResult{Err: call.Done(err)}
 	}
+	if !waitsForOneReply(inv) {
+		call.MayOutlast()
+	}
 	done := expectReceipt(ctx, call, next, inv)
 	answer := next.Invoke(ctx, inv)
 	if err := awaitReply(ctx, inv); err != nil {
@@ -109,7 +112,7 @@ func send(ctx context.Context, next base.Invoker, inv base.Invocation) (context.
 	ctx, call := carry.Send(ctx, to, nil)
 	for _, pair := range call.Replace(nil) {
 		if pair[0] == carry.KeyCall {
-			pair[1] += targetParameter + url.PathEscape(to)
+			pair[1] += carry.Via(inv.Attachments()) + targetParameter + url.PathEscape(to)
 		}
 		inv.SetAttachment(pair[0], pair[1])
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
+	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
@@ -39,6 +41,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	if err != nil {
 		return &result.RPCResult{Err: refusal(next, inv, err)}
 	}
+	watch(ctx, in, next, inv)
 	sent := slices.Collect(maps.Keys(inv.Attachments()))
 	var answer result.Result
 	receipt, err := in.Run(ctx, func() error {
@@ -53,6 +56,31 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 		attachReceipt(answer, inv, receipt)
 	}
 	return answer
+}
+
+// watch notices a consumer that gives up. Over dubbo it sends nothing then, so only its time-out tells. The reply of a
+// stream begins unseen, and its consumer may stop reading it.
+func watch(ctx context.Context, in *carry.Incoming, next base.Invoker, inv base.Invocation) {
+	switch protocol := next.GetURL().Protocol; {
+	case in == nil:
+	case protocol == constant.TriProtocol && !isStream(inv):
+		deadline, _ := ctx.Deadline()
+		in.Watch(ctx, deadline)
+	case protocol == constant.DubboProtocol:
+		millis, err := strconv.ParseInt(inv.GetAttachmentWithDefaultValue(constant.TimeoutKey, ""), 10, 32)
+		if err == nil && millis > 0 {
+			in.Watch(ctx, time.Now().Add(time.Duration(millis)*time.Millisecond))
+		}
+	}
+}
+
+func isStream(inv base.Invocation) bool {
+	return slices.ContainsFunc(inv.Arguments(), func(argument any) bool {
+		_, ok := argument.(interface {
+			Conn() triple_protocol.StreamingHandlerConn
+		})
+		return ok
+	})
 }
 
 // tellJava keeps a handler's error from being lost on its way to Dubbo Java, which

@@ -22,6 +22,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	gogrpc "google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -77,6 +78,7 @@ func StreamClient(ctx context.Context, desc *gogrpc.StreamDesc, conn *gogrpc.Cli
 		return open(ctx, desc, conn, method, opts...)
 	}
 	ctx, call := outgoing(ctx, method)
+	call.MayOutlast()
 	stream, err := open(ctx, desc, conn, method, opts...)
 	if err != nil {
 		return nil, call.Done(err)
@@ -150,6 +152,17 @@ func incoming(ctx context.Context, p carry.Policy) (context.Context, *carry.Inco
 	if in != nil {
 		md.Delete(carry.KeyCall) // a handler that forwards it would not return the receipt
 		ctx = metadata.NewIncomingContext(ctx, md)
+		watch(ctx, in)
 	}
 	return ctx, in, nil
+}
+
+// watch goes by the context of the transport. Outer interceptors may add a deadline of which the caller knows nothing.
+func watch(ctx context.Context, in *carry.Incoming) {
+	var deadline time.Time
+	if stream, ok := gogrpc.ServerTransportStreamFromContext(ctx).(interface{ Context() context.Context }); ok {
+		ctx = stream.Context()
+		deadline, _ = ctx.Deadline()
+	}
+	in.Watch(ctx, deadline)
 }

@@ -60,6 +60,9 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 	for _, pair := range call.Replace(r.Header) {
 		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
+	if isStream(r) {
+		call.MayOutlast()
+	}
 	if awaited(r) {
 		op := inflight.StartCall(ctx, name)
 		defer func() { op.Done(failure(response, err)) }()

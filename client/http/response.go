@@ -15,6 +15,9 @@ import (
 // receive takes the receipt of a response, and watches its body.
 func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Response) error {
 	status, failed := response.StatusCode, failure(response, grpcFailure(response.Header))
+	if goesOn(response) {
+		call.MayOutlast()
+	}
 	switch {
 	case failed != nil:
 		_ = call.Done(failed, response.Header)
@@ -34,6 +37,12 @@ func receive(r *nethttp.Request, call *carry.Outgoing, response *nethttp.Respons
 		response.Body = &body{ReadCloser: response.Body, request: r, response: response, call: call}
 	}
 	return nil
+}
+
+// goesOn reports whether a response says that the service has not finished.
+func goesOn(response *nethttp.Response) bool {
+	return response.StatusCode == nethttp.StatusAccepted || response.StatusCode == nethttp.StatusSwitchingProtocols ||
+		strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream")
 }
 
 // acceptRedirects takes the receipts of the redirects that Base has followed by itself, as one that wraps a client does.

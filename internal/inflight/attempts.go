@@ -57,7 +57,7 @@ func (s *Scope) storedReply() *Call {
 	}
 	for _, c := range s.calls {
 		expected := s.earlier.worked[c.request]
-		if s.OwesReceipt() { // a handler knows nothing of the earlier attempts
+		if s.call.Path != "" { // a handler knows nothing of the earlier attempts
 			expected = c.request.idempotencyKey != ""
 		}
 		if c.state == replayed || expected && c.provesNoWork() && !works[c.request] {

@@ -23,6 +23,10 @@ type Call struct {
 	state   callState
 	// receipt is empty unless the call is accepted.
 	receipt ext.Receipt
+	// first and last are the earliest period in which the call can have begun, and the latest in which it can have ended.
+	first, last int
+	// outlasts: the service may go on working after the call has been answered.
+	outlasts bool
 }
 
 // callState says what has come of a call.
@@ -30,8 +34,10 @@ type callState uint8
 
 const (
 	unanswered callState = iota
-	// withdrawn: it has failed.
+	// withdrawn: it has failed, and all its work has marks.
 	withdrawn
+	// lost: it has failed, and may have work without marks.
+	lost
 	// verified: it has succeeded with a receipt.
 	verified
 	// unverified: it has succeeded without one.
@@ -52,8 +58,10 @@ func NewCall(ctx context.Context) *Call {
 	}
 	c.Checked = s.call.Checked
 	c.Retry = s.call.Retry
+	c.Trail = s.call.Trail
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	c.first = s.period
 	s.calls = append(s.calls, c)
 	if s.id != 0 {
 		c.scope = s
@@ -105,6 +113,9 @@ func (c *Call) Replayed() { c.settle(replayed, ext.Receipt{Unverified: []string{
 // Withdraw records a failure, also after a success.
 func (c *Call) Withdraw() { c.settle(withdrawn, ext.Receipt{}) }
 
+// Lose is Withdraw for a failure whose receipt is missing, or leaves paths unverified.
+func (c *Call) Lose() { c.settle(lost, ext.Receipt{}) }
+
 func (c *Call) settle(state callState, r ext.Receipt) {
 	s := c.scope
 	if s == nil {
@@ -117,6 +128,7 @@ func (c *Call) settle(state callState, r ext.Receipt) {
 	}
 	c.state = state
 	c.receipt = r
+	s.noteEnd(c)
 }
 
 // CallNames returns the names of the scope's calls.
@@ -138,10 +150,18 @@ func (s *Scope) Receipt() ext.Receipt {
 }
 
 func (s *Scope) receipt(listed bool) ext.Receipt {
-	if !listed {
-		return s.receiptOf(nil, s.calls)
+	var own []ext.Work
+	if listed {
+		own = []ext.Work{{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)}}
 	}
-	return s.receiptOf([]ext.Work{{Scope: s.id, Branches: s.branches - min(s.unmarked, s.branches)}}, s.calls)
+	r := s.receiptOf(own, s.calls)
+	if s.forwarded != "" {
+		r.Unverified = slices.Insert(r.Unverified, 0, s.forwarded) // first, since a long receipt is cut
+	}
+	if s.excusesAll() && s.call.Path != "" {
+		r.Unverified = slices.Insert(r.Unverified, 0, nowhere)
+	}
+	return r
 }
 
 func (s *Scope) receiptOf(own []ext.Work, calls []*Call) ext.Receipt {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"time"
 
@@ -20,6 +21,11 @@ type Scope struct {
 	call ext.Call
 	// id is 0 if the initiator takes no receipts.
 	id uint64
+	// run is the path or trail that only this run of a handler has, with its calls. It is empty if the handler's caller
+	// compares receipts, and in a chain that is too deep.
+	run string
+	// forwarded is the path that the handler has received, if its caller may send the same one to others.
+	forwarded string
 	// safeguards are those of the initiator's client, or those of a handler's process.
 	safeguards preset.Safeguard
 	// businessKey and earlier are known only to the initiator.
@@ -45,6 +51,15 @@ type Scope struct {
 	excused []string
 	// later is the step that Provisional adds to the paths of further calls.
 	later string
+
+	// Work without marks (period.go).
+
+	// handedOn: a service may have got the transaction in a way that is not counted as a call.
+	handedOn bool
+	// checkpoints counts those that were sent, and period is the last that is known to be stored.
+	checkpoints, period int
+	// checkpointDue: the next call should not share a period with one that has ended.
+	checkpointDue bool
 
 	// Tasks (task.go).
 
@@ -114,9 +129,36 @@ func Enter(ctx context.Context, call ext.Call) (context.Context, *Scope) {
 	s := &Scope{call: call, safeguards: preset.OfProcess()}
 	if call.Path != "" {
 		s.id = newID()
+	} else {
+		s.run = newRun(call.Trail)
+		s.call.Trail = cmp.Or(s.run, call.Trail)
 	}
 	return s.Bind(ctx), s
 }
+
+// EnterForwarded is Enter for a call whose header was meant for its caller. That service knows no receipts, but may
+// pass the last one on, so each receipt leaves the whole path unverified.
+func EnterForwarded(ctx context.Context, call ext.Call) (context.Context, *Scope) {
+	ctx, s := Enter(ctx, call)
+	if call.Path != "" {
+		s.forwarded = call.Path
+		s.run = newRun(call.Path)
+		s.call.Path = cmp.Or(s.run, call.Path)
+	}
+	return ctx, s
+}
+
+// newRun adds a random step to a path or a trail. It returns "" if there is no room.
+func newRun(below string) string {
+	run := below + "0" + strconv.FormatUint(rand.Uint64()>>24, 36) + "." // no call's number begins with 0
+	if len(run) > ext.MaxPath {
+		return ""
+	}
+	return run
+}
+
+// Run returns the path or trail that only this run of a handler has, or "" if it has none.
+func (s *Scope) Run() string { return s.run }
 
 // Bind returns a context whose work in the scope's transaction belongs to the scope.
 func (s *Scope) Bind(ctx context.Context) context.Context {
@@ -141,13 +183,16 @@ func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
 // Has reports whether a safeguard applies to the scope.
 func (s *Scope) Has(safeguard preset.Safeguard) bool { return s != nil && s.safeguards.Has(safeguard) }
 
-// OwesReceipt reports whether the scope is a handler's whose branches are orphans unless its reply is accepted.
-func (s *Scope) OwesReceipt() bool { return s != nil && s.call.Path != "" }
+// OwesReceipt reports whether the scope is a handler's, whose branches can be orphans unless its reply is accepted.
+func (s *Scope) OwesReceipt() bool { return s != nil && (s.call.Path != "" || s.call.Trail != "") }
 
 // Mark returns the end of the request key for a new branch.
 func (s *Scope) Mark() string {
-	if s == nil || s.id == 0 {
+	if s == nil {
 		return ""
+	}
+	if s.id == 0 {
+		return ext.TrailMark(s.call.Trail)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -165,6 +210,13 @@ func (s *Scope) Registered() {
 		defer s.mu.Unlock()
 		s.branches++
 	}
+}
+
+// HasBranches reports whether Registered was called.
+func (s *Scope) HasBranches() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.branches > 0
 }
 
 // Unmarked notes that a branch was stored without its mark, by a Java coordinator that shares Qiao's store during a

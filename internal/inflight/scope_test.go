@@ -37,7 +37,7 @@ func TestAReceiptHasTheAcceptedWork(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, ext.Receipt{
 		Transaction: 42, Scopes: []ext.Work{{Scope: mark.Scope, Branches: 1}, accepted},
-		Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{"3.1.1.", unverified.Path},
+		Folded: ext.Digest{Count: 2, Sum: 9}, Unverified: []string{nowhere, "3.1.1.", unverified.Path},
 	}, r)
 
 	late, ok := ext.ParseMark(s.Mark())
@@ -54,7 +54,11 @@ func TestEachRunOfAHandlerHasItsOwnMark(t *testing.T) {
 
 func TestNothingIsMarkedIfTheInitiatorTakesNoReceipts(t *testing.T) {
 	ctx, s := serve(t, "")
-	assert.Empty(t, s.Mark())
+	_, compared := ext.ParseMark(s.Mark())
+	assert.False(t, compared)
+	trail, _ := ext.ParseTrailMark(s.Mark())
+	assert.NotEmpty(t, trail)
+	assert.Equal(t, trail, NewCall(ctx).Trail)
 	assert.Empty(t, NewCall(ctx).Path)
 }
 

@@ -21,12 +21,13 @@ const (
 	StrictWrites
 	LockedReads
 	DecidedAnswers
+	SuccessfulCalls
 )
 
 // presets has the safeguards of each number. A released one never changes: append a new one instead.
 var presets = [...]Safeguard{
 	0,
-	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers,
+	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers | SuccessfulCalls,
 }
 
 // Numbered returns the safeguards of a preset. Number 0 has none.

@@ -9,6 +9,7 @@ import (
 	"net/http/httptrace"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/hazard"
@@ -26,6 +27,7 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	w.unframed = !r.ProtoAtLeast(1, 1) && !IsSafe(r.Method)
 	w.prefix = fmt.Sprint(xid.ID(xid.FromContext(r.Context())), " ")
 	r = w.watchForwarding(r)
+	in.Watch(r.Context(), time.Time{})
 	before := maps.Clone(base.Header())
 	receipt, err := in.Run(r.Context(), func() error {
 		w.serve(next, r)

@@ -202,6 +202,7 @@ func (w hijacker) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 	if err := w.release(); err != nil {
 		return nil, nil, err
 	}
+	w.in.Unwatch() // the connection's end says nothing about the reply any more
 	conn, buffers, err := http.NewResponseController(w.base).Hijack()
 	w.hijacked = w.hijacked || err == nil
 	return conn, buffers, err

@@ -1,0 +1,31 @@
+package dubbo_test
+
+import (
+	"context"
+	"testing"
+
+	"dubbo.apache.org/dubbo-go/v3/common"
+	"dubbo.apache.org/dubbo-go/v3/common/extension"
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
+	"dubbo.apache.org/dubbo-go/v3/protocol/triple/triple_protocol"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// The consumer of a stream may cancel it when it has read enough.
+func TestOnlyAUnaryCallOverTripleIsAbandoned(t *testing.T) {
+	url, err := common.NewURL("tri://127.0.0.1:1/runner")
+	require.NoError(t, err)
+	provider, _ := extension.GetFilter(dubbo.ProviderFilter)
+	cancelled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for argument, want := range map[any]string{"word": "abandoned", new(triple_protocol.ServerStream): "", new(triple_protocol.BidiStream): ""} {
+		e := carrytest.Listen(t, nil)
+		provider.Invoke(cancelled, base.NewBaseInvoker(url), invocation.NewRPCInvocation("Run", []any{argument}, map[string]any{xid.Key: e.XID}))
+		require.Equal(t, want, e.String(), "%T", argument)
+	}
+}

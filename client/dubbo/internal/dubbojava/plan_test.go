@@ -1,0 +1,350 @@
+//go:build linux
+
+package dubbojava
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	dubboclient "dubbo.apache.org/dubbo-go/v3/client"
+	"dubbo.apache.org/dubbo-go/v3/common/constant"
+	"dubbo.apache.org/dubbo-go/v3/common/extension"
+	"dubbo.apache.org/dubbo-go/v3/filter"
+	"dubbo.apache.org/dubbo-go/v3/protocol"
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/result"
+	"dubbo.apache.org/dubbo-go/v3/server"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/dubbo"
+	qiaohttp "github.com/qiao-tx/qiao/client/http"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/testing/javapeer"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+const (
+	runnerInterface = "qiao.plans.Runner"
+	javaHTTP        = "http://127.0.0.1:8080"
+)
+
+// step is a part of a plan, which services in Go and in Java carry out alike.
+type step struct {
+	Op string `json:"op"`
+	// At is an address.
+	At   string `json:"at"`
+	Plan string `json:"plan"`
+	// Impatient makes Java call with Dubbo's defaults. Go then gives up as soon as the callee awaits something.
+	Impatient bool `json:"impatient"`
+	// Optional ignores a call's failure, as a fallback does.
+	Optional bool `json:"optional"`
+}
+
+func plan(steps ...step) string {
+	text, _ := json.Marshal(append([]step{}, steps...)) // strings and booleans cannot fail
+	return string(text)
+}
+
+func call(at string, steps ...step) step { return step{Op: "CALL", At: at, Plan: plan(steps...)} }
+
+func optional(s step) step {
+	s.Optional = true
+	return s
+}
+
+func impatient(s step) step {
+	s.Impatient = true
+	return s
+}
+
+// Only Java takes these two.
+func begin(steps ...step) step   { return step{Op: "BEGIN", Plan: plan(steps...)} }
+func suspend(steps ...step) step { return step{Op: "SUSPEND", Plan: plan(steps...)} }
+
+var (
+	// write adds a row to the database that all services share.
+	write = step{Op: "WRITE"}
+	fail  = step{Op: "FAIL"}
+	// Only Go takes the next two. stall holds a handler until a step settle, and stallOnce only the story's first.
+	stall     = step{Op: "STALL"}
+	stallOnce = step{Op: "STALL_ONCE"}
+)
+
+// Runner is the Go side: its services, and the initiators' code.
+type Runner struct {
+	db  *sql.DB
+	web *http.Client
+	// java has the references by address.
+	java map[string]*dubboclient.Connection
+
+	mu    sync.Mutex
+	story *story
+}
+
+// story is the state of one plan.
+type story struct {
+	// stalled gets a value when a service stalls. released is closed by the first step settle.
+	stalled, released chan struct{}
+	release           func()
+	hasStalled        atomic.Bool
+	// handlers is read-locked by Go's, with their filters.
+	handlers sync.RWMutex
+}
+
+func (r *Runner) current() *story {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.story
+}
+
+func (s *story) stall() {
+	s.hasStalled.Store(true)
+	select {
+	case s.stalled <- struct{}{}:
+	default:
+	}
+	<-s.released
+}
+
+// settle lets the stalled services go on, and waits for Go's.
+func (s *story) settle() {
+	s.release()
+	s.handlers.Lock()
+	defer s.handlers.Unlock()
+}
+
+// Run carries out a plan.
+func (r *Runner) Run(ctx context.Context, text string) (string, error) {
+	var steps []step
+	if err := json.Unmarshal([]byte(text), &steps); err != nil {
+		return "", err
+	}
+	for _, s := range steps {
+		if err := r.take(ctx, s); err != nil && !s.Optional {
+			return "", err
+		}
+	}
+	return "done", nil
+}
+
+func (r *Runner) take(ctx context.Context, s step) (err error) {
+	story := r.current()
+	switch s.Op {
+	case "WRITE": // in spite of a cancellation, like a statement that has already left
+		_, err = r.db.ExecContext(context.WithoutCancel(ctx), "INSERT INTO work (n) VALUES (1)")
+	case "CALL":
+		err = r.call(ctx, s)
+	case "AWAIT":
+		story.settle()
+	case "STALL":
+		story.stall()
+	case "STALL_ONCE":
+		if !story.hasStalled.Swap(true) {
+			story.stall()
+		}
+	default:
+		err = errors.New("as planned")
+	}
+	return err
+}
+
+func (r *Runner) call(ctx context.Context, s step) error {
+	if conn := r.java[s.At]; conn != nil {
+		// Over Triple, dubbo-go panics if a reply of another type has to take an exception.
+		return conn.CallUnary(ctx, []any{s.Plan}, new(any), "run", dubboclient.WithCallRequestTimeout(patience))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if s.Impatient {
+		go func() {
+			select {
+			case <-r.current().stalled:
+				cancel()
+			case <-ctx.Done():
+			}
+		}()
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.At+"/run?plan="+url.QueryEscape(s.Plan), nil)
+	if err != nil {
+		return err
+	}
+	response, err := r.web.Do(request)
+	if err != nil {
+		return err
+	}
+	body, err := io.ReadAll(response.Body)
+	if response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s", response.Status, body)
+	}
+	return errors.Join(err, response.Body.Close())
+}
+
+// tracking is a Dubbo filter around Qiao's, by which settle knows the running handlers.
+type tracking struct{ runner *Runner }
+
+func (f tracking) Invoke(ctx context.Context, next base.Invoker, inv base.Invocation) result.Result {
+	defer f.runner.current().enter()()
+	return next.Invoke(ctx, inv)
+}
+
+func (tracking) OnResponse(_ context.Context, r result.Result, _ base.Invoker, _ base.Invocation) result.Result {
+	return r
+}
+
+func (s *story) enter() (leave func()) {
+	s.handlers.RLock()
+	return s.handlers.RUnlock
+}
+
+// neighbours are services in Go and an unmodified one in Java.
+type neighbours struct {
+	tc     *testenv.Coordinator
+	runner *Runner
+	plain  *sql.DB
+	goHTTP string
+	// settle is the step for story.settle, and stallJava is Java's stall.
+	settle, stallJava step
+}
+
+func startNeighbours(t *testing.T) *neighbours {
+	r := &Runner{web: &http.Client{Transport: &qiaohttp.Transport{}}, java: map[string]*dubboclient.Connection{}}
+	n := &neighbours{tc: testenv.Qiao(t), runner: r}
+	dsn := testenv.MariaDB(t)
+	var err error
+	n.plain, err = sql.Open("mysql", dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, n.plain.Close()) })
+	require.NoError(t, datasource.CreateUndoTable(t.Context(), n.plain, datasource.MySQL))
+	_, err = n.plain.Exec("CREATE TABLE work (id INT AUTO_INCREMENT PRIMARY KEY, n INT)")
+	require.NoError(t, err)
+	r.db, err = open(t.Context(), n.open(t, client.Config{}), dsn)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, r.db.Close()) })
+	n.serveHTTP(t)
+	n.serveDubbo(t)
+	javapeer.Launch(t, javapeer.Program{Classpath: os.Getenv(classpathVariable), Main: "qiao.plans.Service", Options: []string{
+		"-Dspring.datasource.url=" + testenv.JDBC(t, dsn), "-Dseata.service.grouplist.default=" + n.tc.Address(),
+		"-Ddubbo.protocols.dubbo.host=" + testenv.NamespaceAddress, "-Ddubbo.protocols.tri.host=" + testenv.NamespaceAddress,
+	}})
+	for over := range javaPorts {
+		r.java[address(over, javaPorts)] = dial(t, over, runnerInterface)
+	}
+	return n
+}
+
+// open returns a client that lasts as long as t.
+func (n *neighbours) open(t *testing.T, cfg client.Config) *client.Client {
+	cfg.Addresses = []string{n.tc.Address()}
+	cfg.ApplicationID = "plans-go"
+	c, err := client.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
+	return c
+}
+
+func (n *neighbours) serveHTTP(t *testing.T) {
+	run := qiaohttp.Middleware(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if _, err := n.runner.Run(r.Context(), r.FormValue("plan")); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	}), carry.Policy{})
+	mux := http.NewServeMux()
+	mux.HandleFunc("/run", func(w http.ResponseWriter, r *http.Request) {
+		defer n.runner.current().enter()()
+		run.ServeHTTP(w, r)
+	})
+	mux.HandleFunc("/settle", func(http.ResponseWriter, *http.Request) { n.runner.current().settle() })
+	mux.HandleFunc("/stall", func(http.ResponseWriter, *http.Request) { n.runner.current().stall() })
+	s := httptest.NewServer(mux)
+	t.Cleanup(s.Close)
+	n.goHTTP = s.URL
+	n.settle = step{Op: "AWAIT", At: s.URL + "/settle"}
+	n.stallJava = step{Op: "AWAIT", At: s.URL + "/stall"}
+}
+
+func (n *neighbours) serveDubbo(t *testing.T) {
+	extension.SetFilter("tracking", func() filter.Filter { return tracking{n.runner} })
+	at := func(p protocol.Option, name string) server.ServerOption {
+		return server.WithServerProtocol(p.(protocol.ServerOption), protocol.WithIp(testenv.NamespaceAddress), protocol.WithPort(goPorts[name]))
+	}
+	s, err := server.NewServer(server.SetServerApplication(application()),
+		at(protocol.WithDubbo(), constant.DubboProtocol), at(protocol.WithTriple(), constant.TriProtocol))
+	require.NoError(t, err)
+	require.NoError(t, s.RegisterService(n.runner, server.WithInterface(runnerInterface), server.WithFilter("tracking,"+dubbo.ProviderFilters),
+		server.WithSerialization(constant.Hessian2Serialization)))
+	ended := make(chan error, 1)
+	go func() { ended <- s.Serve() }() // until the process ends
+	require.NoError(t, listening(goPorts, ended))
+}
+
+// outcome is what has come of a plan.
+type outcome struct {
+	committed bool
+	rows      int
+	// hazards has the kinds that were reported, separated by spaces.
+	hazards string
+}
+
+// play carries out a plan in a transaction of m, or in none if m is nil.
+func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, error) {
+	s := &story{stalled: make(chan struct{}, 1), released: make(chan struct{})}
+	s.release = sync.OnceFunc(func() { close(s.released) })
+	n.runner.mu.Lock()
+	n.runner.story = s
+	n.runner.mu.Unlock()
+	before, rows := n.hazards(t), n.rows(t)
+	run := func(ctx context.Context) error {
+		_, err := n.runner.Run(ctx, plan(steps...))
+		return err
+	}
+	var err error
+	if m == nil {
+		err = run(t.Context())
+	} else {
+		err = m.Run(t.Context(), tm.Options{Name: "plan", Timeout: patience}, run)
+	}
+	s.settle()
+	after := n.hazards(t)
+	maps.DeleteFunc(after, func(kind string, count uint64) bool { return before[kind] == count })
+	kinds := slices.Sorted(maps.Keys(after))
+	return outcome{err == nil, n.rows(t) - rows, strings.Join(kinds, " ")}, err
+}
+
+func (n *neighbours) overview(t *testing.T) operator.Overview {
+	o, err := (&operator.Client{Server: n.tc.Address(), HTTP: &http.Client{Timeout: time.Minute}}).Overview(t.Context())
+	require.NoError(t, err)
+	return o
+}
+
+func (n *neighbours) hazards(t *testing.T) map[string]uint64 {
+	counts := map[string]uint64{}
+	for _, h := range n.overview(t).Hazards {
+		counts[h.Kind] = h.Count
+	}
+	return counts
+}
+
+func (n *neighbours) rows(t *testing.T) (rows int) {
+	require.NoError(t, n.plain.QueryRow("SELECT COUNT(*) FROM work").Scan(&rows))
+	return rows
+}

@@ -1,0 +1,13 @@
+package qiao.plans;
+
+/** One step of a plan. The type step in plan_test.go explains it. */
+record Step(Op op, String at, String plan, boolean impatient, boolean optional) {
+    enum Op {
+        WRITE,
+        CALL,
+        FAIL,
+        AWAIT,
+        BEGIN,
+        SUSPEND
+    }
+}

@@ -1,0 +1,65 @@
+package qiao.plans;
+
+import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.util.concurrent.Callable;
+import org.apache.seata.core.context.RootContext;
+import org.apache.seata.spring.annotation.GlobalTransactional;
+import org.springframework.http.ResponseEntity;
+import org.springframework.stereotype.Component;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestParam;
+import org.springframework.web.bind.annotation.RestController;
+
+/** Adds other ways to serve a plan over HTTP. */
+@RestController
+class MoreHandlers {
+    private final JavaRunner runner;
+    private final Orders orders;
+
+    @Component
+    public static class Orders {
+        @GlobalTransactional(timeoutMills = 600_000)
+        public void place(String orderId, Runnable work) {
+            work.run();
+        }
+    }
+
+    MoreHandlers(JavaRunner runner, Orders orders) {
+        this.runner = runner;
+        this.orders = orders;
+    }
+
+    /** Begins a transaction, and answers with the exception that the application sees. */
+    @PostMapping("/order/run")
+    ResponseEntity<String> order(@RequestParam("plan") String plan) {
+        try {
+            orders.place("order-7", () -> runner.run(plan));
+            return ResponseEntity.ok("done");
+        } catch (RuntimeException e) {
+            return ResponseEntity.internalServerError().body(e.toString());
+        }
+    }
+
+    /** Begins its reply before it works. */
+    @PostMapping("/stream/run")
+    void stream(@RequestParam("plan") String plan, HttpServletResponse response) throws IOException {
+        response.getWriter().println("begun");
+        response.flushBuffer();
+        response.getWriter().println(runner.run(plan));
+    }
+
+    /** Works on another thread, to which it hands the XID. */
+    @PostMapping("/later/run")
+    Callable<String> later(@RequestParam("plan") String plan) {
+        String xid = RootContext.unbind();
+        return () -> {
+            RootContext.bind(xid);
+            try {
+                return runner.run(plan);
+            } finally {
+                RootContext.unbind();
+            }
+        };
+    }
+}

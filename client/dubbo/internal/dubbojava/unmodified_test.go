@@ -1,0 +1,118 @@
+//go:build linux
+
+package dubbojava
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testing/javapeer"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// What Go notices beside a Java service that sends no receipts.
+func TestBesideUnmodifiedJava(t *testing.T) {
+	if !testenv.InNamespace() {
+		testenv.NeedJava(t)
+		classpath, err := javapeer.Compile("plans", "plans/src/main/java")
+		require.NoError(t, err)
+		testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
+		return
+	}
+	n := startNeighbours(t)
+	t.Run("a facade", n.testFacade)
+	t.Run("Java gives up", n.testJavaGivesUp)
+	t.Run("a call of Java fails", n.testFailedCalls)
+}
+
+func committed(rows int) outcome { return outcome{committed: true, rows: rows} }
+func reported(rows int) outcome  { return outcome{true, rows, "orphan-branch"} }
+
+var refused = outcome{hazards: "refused-commit"}
+
+// initiators begin transactions in Go.
+type initiators struct{ plain, checked, preset *tm.Manager }
+
+func (n *neighbours) initiators(t *testing.T) initiators {
+	return initiators{
+		n.open(t, client.Config{}).TM(), n.open(t, client.Config{TM: tm.Config{Checked: true}}).TM(), n.open(t, client.Config{Preset: 1}).TM(),
+	}
+}
+
+// expect plays a plan. Java's time-outs of one second may also strike calls that do not stall, so a plan that has
+// waited for one is played again if it ends otherwise than it should.
+func (n *neighbours) expect(t *testing.T, name string, want outcome, m *tm.Manager, steps ...step) {
+	t.Helper()
+	const attempts = 4
+	got, err := n.play(t, m, steps...)
+	for i := 1; i < attempts && got != want && n.runner.current().hasStalled.Load(); i++ {
+		t.Logf("%s: %+v, %v; playing it again", name, got, err)
+		got, err = n.play(t, m, steps...)
+	}
+	assert.Equal(t, want, got, "%s: %v", name, err)
+}
+
+// expectOfEach plays a plan with each initiator. Only the preset may change its outcome.
+func (n *neighbours) expectOfEach(t *testing.T, by initiators, name string, without, with outcome, steps ...step) {
+	t.Helper()
+	n.expect(t, name, without, by.plain, steps...)
+	n.expect(t, name+", checked", without, by.checked, steps...)
+	n.expect(t, name+", with the preset", with, by.preset, steps...)
+}
+
+func (n *neighbours) testFacade(t *testing.T) {
+	by := n.initiators(t)
+	for in := range javaPorts {
+		for out := range goPorts {
+			java, behind, name := address(in, javaPorts), address(out, goPorts), in+", then "+out
+			n.expectOfEach(t, by, name+": two calls", committed(3), committed(3), call(java, call(behind, write), write, call(behind, write)))
+			n.expectOfEach(t, by, name+": a suspended call", committed(1), committed(1), call(java, call(behind, write), suspend(call(behind))))
+			n.expectOfEach(t, by, name+": then a failed call", committed(2), committed(2),
+				call(java, write, call(behind, write)), optional(call(javaHTTP, fail)))
+			n.expect(t, name+": the facade fails", refused, by.checked, optional(call(java, call(behind, write), fail)))
+		}
+	}
+}
+
+func (n *neighbours) testJavaGivesUp(t *testing.T) {
+	by := n.initiators(t)
+	byJava := func(steps ...step) step { return call(javaHTTP, begin(steps...)) }
+	for over := range goPorts {
+		n.expect(t, over+": in time", committed(1), nil, byJava(call(address(over, goPorts), write)))
+	}
+	// Over Triple, it depends on a race within Dubbo whether a time-out is retried.
+	givenUp := optional(impatient(call(address("tri", goPorts), write, stallOnce)))
+	n.expect(t, "a time-out over Triple", refused, by.preset, call(javaHTTP, givenUp), n.settle)
+	retried := func(steps ...step) step { return impatient(call(address("dubbo", goPorts), steps...)) }
+	n.expect(t, "a retry", reported(2), nil, byJava(retried(write, stallOnce), n.settle))
+	n.expect(t, "a retry, with the preset", refused, by.preset, call(javaHTTP, retried(write, stallOnce)), n.settle)
+	n.expect(t, "a retry, checked", reported(2), by.checked, call(javaHTTP, retried(write, stallOnce)), n.settle)
+	n.expect(t, "the commit overtakes the handler", reported(2), nil, byJava(retried(write, stallOnce)))
+	n.expect(t, "a write after the time-out", reported(2), nil, byJava(retried(stallOnce, write), n.settle))
+	n.expect(t, "a write behind the handler", reported(2), nil, byJava(retried(call(n.goHTTP, write), stallOnce), n.settle))
+	n.expect(t, "a retry of a read", committed(1), by.preset, call(javaHTTP, write, retried(stallOnce)), n.settle)
+	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(call(n.goHTTP, write, stall)), write))
+	n.expect(t, "HTTP: a rollback", outcome{}, nil, byJava(call(n.goHTTP, write, stall)))
+}
+
+func (n *neighbours) testFailedCalls(t *testing.T) {
+	by := n.initiators(t)
+	for _, java := range []string{javaHTTP, address("dubbo", javaPorts), address("tri", javaPorts)} {
+		succeeds, refuses, breaks := call(java, write), optional(call(java, fail)), optional(call(java, write, fail))
+		n.expectOfEach(t, by, java+": a fallback", reported(2), refused, breaks, write)
+		n.expectOfEach(t, by, java+": a second attempt", reported(2), refused, breaks, succeeds)
+		n.expectOfEach(t, by, java+": after a success", committed(2), refused, succeeds, breaks)
+		n.expectOfEach(t, by, java+": nothing is written", committed(1), committed(1), refuses, write)
+		n.expectOfEach(t, by, java+": successes around it", committed(2), committed(2), succeeds, refuses, succeeds)
+		n.expectOfEach(t, by, java+": a rollback", outcome{}, outcome{}, call(java, write, fail))
+	}
+	n.expectOfEach(t, by, "a time-out", reported(2), refused, optional(impatient(call(javaHTTP, write, n.stallJava))), write)
+	n.expectOfEach(t, by, "Go behind Java", reported(1), refused, optional(call(javaHTTP, call(address("tri", goPorts), write), fail)))
+	n.expectOfEach(t, by, "a handler's fallback", reported(1), refused, call(n.goHTTP, optional(call(javaHTTP, write, fail))))
+	n.expectOfEach(t, by, "a handler's failure", reported(1), refused, optional(call(n.goHTTP, call(javaHTTP, write, fail))))
+	n.expectOfEach(t, by, "a handler's success", committed(1), committed(1), call(n.goHTTP, call(javaHTTP, write), optional(call(javaHTTP, fail))))
+}

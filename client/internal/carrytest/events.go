@@ -1,0 +1,84 @@
+package carrytest
+
+import (
+	"context"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client/internal/claim"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// Events stands for a coordinator that is told the events of one transaction's calls.
+type Events struct {
+	XID string
+	// Told gets a value with the first event.
+	Told chan struct{}
+
+	mu    sync.Mutex
+	kinds []string
+}
+
+// Listen begins a transaction whose events get the answer err.
+func Listen(t *testing.T, err error) *Events {
+	e := &Events{XID: xid.New("carrytest:8091", lastID.Add(1)), Told: make(chan struct{}, 1)}
+	claim.Serve(t.Context(), func(_ context.Context, r claim.Request, _ string) (bool, error) {
+		event, ok := ext.ParseCallEvent(ext.Claim{RequestKey: r.ID})
+		if r.XID != e.XID || r.Service != ext.CallEventService || !ok {
+			return false, claim.ErrDecided
+		}
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		e.kinds = append(e.kinds, string(event.Kind))
+		if len(e.kinds) == 1 {
+			e.Told <- struct{}{}
+		}
+		return true, err
+	})
+	return e
+}
+
+// String returns the kinds of the events so far, separated by spaces.
+func (e *Events) String() string {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return strings.Join(e.kinds, " ")
+}
+
+// Abandoned tests a framework whose handlers learn that their caller has given up. That caller takes no receipts.
+func Abandoned(t *testing.T, serve func(handler Func) Func) {
+	handlers := make(chan Func, 1)
+	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })
+	call := func(ctx context.Context, e *Events, handler Func) error {
+		handlers <- handler
+		return remote(xid.NewContext(ctx, e.XID))
+	}
+	inTime := Listen(t, nil)
+	require.NoError(t, call(t.Context(), inTime, func(context.Context) error { return nil }))
+
+	for _, how := range []string{"hangs up", "times out"} {
+		e := Listen(t, nil)
+		ctx, cancel := context.WithTimeout(t.Context(), map[string]time.Duration{"hangs up": time.Hour, "times out": time.Second}[how])
+		running := make(chan struct{})
+		require.Error(t, call(ctx, e, func(context.Context) error {
+			if how == "hangs up" {
+				cancel()
+			}
+			<-running
+			return nil
+		}))
+		select {
+		case <-e.Told:
+		case <-time.After(time.Minute):
+		}
+		require.Equal(t, "abandoned", e.String(), "the caller %s while the handler runs", how)
+		close(running)
+		cancel()
+	}
+	require.Empty(t, inTime.String())
+}
