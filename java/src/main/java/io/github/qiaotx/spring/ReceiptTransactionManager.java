@@ -31,6 +31,9 @@ final class ReceiptTransactionManager implements TransactionManager {
     private static final Set<GlobalStatus> COMMITS = Set.of(
             GlobalStatus.Committed, GlobalStatus.Committing, GlobalStatus.AsyncCommitting, GlobalStatus.CommitRetrying);
 
+    /** The true statuses Rollbacking, RollbackRetrying and Rollbacked, which Seata would take for a time-out. */
+    private static final Set<String> ROLLBACKS = Set.of("4", "5", "11");
+
     /** How long after its time-out a transaction that nobody ends is forgotten. It cannot commit by then. */
     private static final long GRACE_MILLIS = TimeUnit.MINUTES.toMillis(10);
 
@@ -122,6 +125,8 @@ final class ReceiptTransactionManager implements TransactionManager {
                 scope.callNames(),
                 "qiao-checked",
                 checked ? "1" : "",
+                "qiao-failed-calls",
+                checked ? "1" : "",
                 "qiao-xa-failure",
                 checked ? "1" : "");
         try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, head)) {
@@ -134,6 +139,8 @@ final class ReceiptTransactionManager implements TransactionManager {
                         "Transaction {} has committed, although {}; correct its data, and set qiao.checked=true",
                         scope.xid(),
                         mismatch);
+            } else if (checked && ROLLBACKS.contains(exchange.answer().getOrDefault("qiao-status", ""))) {
+                transaction.refusal = "an XA branch has failed, or another service or an operator has rolled it back";
             } else if (checked && COMMITS.contains(status) && !exchange.answer().containsKey("qiao-compared")) {
                 Hazard.UNCHECKED_COMMIT.report(scope.xid(), "an older node has committed it, and given no verdict");
             }

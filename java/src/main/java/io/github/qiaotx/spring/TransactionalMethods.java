@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring;
 
+import java.lang.reflect.UndeclaredThrowableException;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.aopalliance.intercept.MethodInterceptor;
@@ -62,8 +63,10 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
         KEY.set(evaluate(invocation));
         try {
             return invocation.proceed();
-        } catch (TransactionException e) {
-            throw e.getCause() instanceof CommitRefusedException refusal ? refusal : e;
+        } catch (TransactionException | UndeclaredThrowableException e) {
+            // A proxy wraps Seata's exception, unless the method declares it.
+            Throwable seatas = e instanceof TransactionException ? e : e.getCause();
+            throw seatas != null && seatas.getCause() instanceof CommitRefusedException refusal ? refusal : e;
         } finally {
             KEY.set(outer);
         }

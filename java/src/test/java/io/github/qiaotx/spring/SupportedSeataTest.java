@@ -15,7 +15,14 @@ class SupportedSeataTest {
     @ParameterizedTest
     @ValueSource(strings = {"2.0.0", "2.7.0", "2.10.0", "3.1.0"})
     void namesAnUntestedRelease(String version) {
-        assertThat(SupportedSeata.problem(version))
+        assertThat(SupportedSeata.problem(version, "3.3.13"))
+                .hasValueSatisfying(problem -> assertThat(problem).contains(version));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"2.7.18", "3.1.12", "4.0.0"})
+    void namesAnUnsupportedSpringBoot(String version) {
+        assertThat(SupportedSeata.problem("2.6.0", version))
                 .hasValueSatisfying(problem -> assertThat(problem).contains(version));
     }
 }

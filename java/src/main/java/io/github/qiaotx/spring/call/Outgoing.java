@@ -23,7 +23,9 @@ public final class Outgoing {
         if (!Coordinator.inUse()) {
             return Optional.empty();
         }
-        String xid = requestXid != null ? requestXid : RootContext.getXID();
+        // The work of a try or of a saga's step has a compensation. If it joined as well, it would be undone twice.
+        boolean compensated = RootContext.inTccBranch() || RootContext.inSagaBranch();
+        String xid = requestXid != null || compensated ? requestXid : RootContext.getXID();
         if (xid == null) {
             if (mayWrite) {
                 ManualRollback.calling(name);

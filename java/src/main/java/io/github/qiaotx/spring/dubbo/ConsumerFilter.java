@@ -37,9 +37,7 @@ public final class ConsumerFilter implements Filter {
         String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
         Attachments.remove(attachments, Call.HEADER);
         invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + address);
-        if (Attachments.get(attachments, RootContext.KEY_XID) == null) {
-            invocation.setAttachment(RootContext.KEY_XID, call.xid());
-        }
+        invocation.setAttachment(RootContext.KEY_XID, call.xid());
         try {
             return invokeKeepingXid(invoker, invocation)
                     .whenCompleteWithContext((reply, failure) -> settle(call, reply, failure));

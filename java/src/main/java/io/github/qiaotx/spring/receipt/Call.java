@@ -15,6 +15,9 @@ public record Call(String xid, Map<String, String> parameters) {
 
     static final int MAX_PATH = 48;
 
+    /** The path of no call. */
+    private static final String NOWHERE = "0.";
+
     private static final Pattern XID = Pattern.compile("[!-~]{1,200}:[0-9]{1,19}");
     private static final Pattern PATH = Pattern.compile("[.0-9a-z]{0," + (MAX_PATH - 1) + "}\\.");
 
@@ -47,6 +50,11 @@ public record Call(String xid, Map<String, String> parameters) {
     /** Returns the number by which a receipt names the transaction. */
     String transaction() {
         return xid.substring(xid.lastIndexOf(':') + 1);
+    }
+
+    /** Returns the end of the request key for a branch that no receipt can list. Go blames it like one of Seata's. */
+    String trailMark() {
+        return "~t~" + (pathIn("trail").isEmpty() ? NOWHERE : pathIn("trail"));
     }
 
     /** Returns the header of a call that is made while this one is served. */

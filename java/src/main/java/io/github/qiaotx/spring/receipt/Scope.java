@@ -64,7 +64,7 @@ public final class Scope {
         return initiator;
     }
 
-    /** Returns whether the transaction's initiator compares receipts. If not, the scope marks and collects nothing. */
+    /** Returns whether the transaction's initiator compares receipts. If not, the scope collects nothing. */
     public boolean takesReceipts() {
         return initiator || !served.path().isEmpty();
     }
@@ -72,7 +72,7 @@ public final class Scope {
     /** Returns the end of the request key for a new branch. */
     public synchronized String mark() {
         marked = true;
-        return takesReceipts() ? markText() : "";
+        return takesReceipts() ? markText() : served.trailMark();
     }
 
     /** Counts a branch that the coordinator has stored with a request key, if that has this scope's mark. */

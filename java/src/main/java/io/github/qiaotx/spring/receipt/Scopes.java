@@ -56,6 +56,13 @@ public final class Scopes {
                 .or(() -> scopes.size() == 1 ? Optional.of(scopes.get(0)) : Optional.empty());
     }
 
+    /** Returns the end of the request key for a branch of the current thread. It is empty if the scope is in doubt. */
+    public static String mark(String xid) {
+        return current(xid)
+                .map(Scope::mark)
+                .orElseGet(() -> all(xid).isEmpty() ? Call.of(xid).trailMark() : "");
+    }
+
     public static List<Scope> all(String xid) {
         return OPEN.getOrDefault(xid, List.of());
     }

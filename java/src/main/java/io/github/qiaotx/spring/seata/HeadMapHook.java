@@ -32,7 +32,7 @@ public final class HeadMapHook implements RpcHook {
 
     private static void markBranch(RpcMessage request) {
         if (request.getBody() instanceof BranchRegisterRequest branch && request.getHead(RequestKeys.HEAD) == null) {
-            RequestKeys.marked(branch.getXid()).ifPresent(key -> request.putHead(RequestKeys.HEAD, key));
+            request.putHead(RequestKeys.HEAD, RequestKeys.next(branch.getXid()));
         }
     }
 

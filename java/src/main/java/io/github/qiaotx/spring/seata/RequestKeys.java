@@ -1,8 +1,6 @@
 package io.github.qiaotx.spring.seata;
 
-import io.github.qiaotx.spring.receipt.Scope;
 import io.github.qiaotx.spring.receipt.Scopes;
-import java.util.Optional;
 import java.util.concurrent.ThreadLocalRandom;
 import org.apache.seata.core.context.RootContext;
 
@@ -14,22 +12,10 @@ public final class RequestKeys {
 
     /** Returns a new request key for a branch that the current thread will register. It ends with the scope's mark. */
     public static String next() {
-        return unique()
-                + Optional.ofNullable(RootContext.getXID())
-                        .map(RequestKeys::mark)
-                        .orElse("");
+        return next(RootContext.getXID());
     }
 
-    /** Returns the key for a registration that has none, unless there is no mark for it to carry. */
-    static Optional<String> marked(String xid) {
-        return Optional.of(mark(xid)).filter(mark -> !mark.isEmpty()).map(mark -> unique() + mark);
-    }
-
-    private static String mark(String xid) {
-        return Scopes.current(xid).map(Scope::mark).orElse("");
-    }
-
-    private static String unique() {
-        return Long.toHexString(ThreadLocalRandom.current().nextLong());
+    static String next(String xid) {
+        return Long.toHexString(ThreadLocalRandom.current().nextLong()) + (xid == null ? "" : Scopes.mark(xid));
     }
 }

@@ -1,0 +1,299 @@
+//go:build linux
+
+package dubbojava
+
+import (
+	"bufio"
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/testing/javapeer"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// The releases of Seata at both ends of the starter's range, as dependencies. Maven Central has no starter of the newest.
+const (
+	seataStarter = "<artifactId>seata-spring-boot-starter</artifactId><version>2.5.0</version></dependency>"
+	oldestSeata  = "<artifactId>seata-spring-boot-starter</artifactId><version>2.1.0</version></dependency>"
+	newestSeata  = seataStarter +
+		"<dependency><groupId>org.apache.seata</groupId><artifactId>seata-all</artifactId><version>2.6.0</version></dependency>" +
+		"<dependency><groupId>commons-lang</groupId><artifactId>commons-lang</artifactId><version>2.6</version></dependency>"
+)
+
+func TestStarterRefuses(t *testing.T) {
+	if s := startWithStarter(t, newestSeata, "QIAO_CHECKED=true"); s != nil {
+		s.testAll(t)
+	}
+}
+
+func TestStarterReports(t *testing.T) {
+	if s := startWithStarter(t, newestSeata); s != nil {
+		t.Run("Java begins", s.testJavaBegins)
+		t.Run("traps", s.testTraps)
+	}
+}
+
+// The control: without the starter, the same plans commit their extra writes.
+func TestWithoutTheStarter(t *testing.T) {
+	if !testenv.InNamespace() {
+		if !*long {
+			testenv.LeftTo(t, "make starter")
+		}
+		testenv.NeedJava(t)
+		classpath, err := javapeer.Compile("plans", "plans/src")
+		require.NoError(t, err)
+		testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
+		return
+	}
+	n := startNeighbours(t)
+	checked := n.initiators(t).checked
+	commits := func(name string, rows int, m *tm.Manager, steps ...step) {
+		got, err := n.play(t, m, steps...)
+		assert.Equal(t, rows, got.rows, "%s: %v", name, err)
+	}
+	commits("warm-up", 0, nil, ordered(write, optional(call(n.goHTTP, write)), call(address("dubbo", goPorts), write), fail))
+	retried := impatient(call(address("dubbo", goPorts), write, stallOnce))
+	commits("a retry", 2, nil, ordered(retried, n.settle))
+	commits("a time-out and a fallback", 2, nil, ordered(optional(call(n.goHTTP, write, stall)), write))
+	commits("a fallback in Go", 2, checked, optional(call(javaHTTP, write, fail)), write)
+	commits("a retry in the middle", 2, checked, call(javaHTTP, retried), n.settle)
+	commits("a write after a call within the JVM", 1, nil, ordered(call("injvm+", write), write, fail))
+	commits("a suspended call is rolled back", 0, checked, call(address("dubbo", javaPorts), suspend(call(address("dubbo", goPorts), write))), fail)
+}
+
+func TestStarterOnTheOldestSeata(t *testing.T) {
+	if !*long && !testenv.InNamespace() {
+		testenv.LeftTo(t, "make starter")
+	}
+	if s := startWithStarter(t, oldestSeata, "QIAO_CHECKED=true"); s != nil {
+		s.testAll(t)
+	}
+}
+
+// The starter disturbs neither TCC nor a reconnect.
+func TestStarterInTheBank(t *testing.T) {
+	if !testenv.InNamespace() {
+		if !*long {
+			testenv.LeftTo(t, "make starter")
+		}
+		testenv.NeedJava(t)
+		classpath, err := javapeer.Compile("java", "java/src/main/java")
+		require.NoError(t, err)
+		testenv.RunInNamespace(t, classpathVariable+"="+classpath+":"+starterJar(t), testenv.QiaoVariable+"="+testenv.QiaoProgram(t), "QIAO_CHECKED=true")
+		return
+	}
+	w := newWorld(t)
+	t.Run("the coordinator is restarted between the phases", w.testRestarted)
+	for _, by := range []string{"java", "go"} {
+		t.Run("begun by "+by, func(t *testing.T) { w.testPlain(t, by) })
+	}
+	t.Run("Java in the middle", w.testMiddle)
+	t.Run("generic calls", w.testGeneric)
+	w.settle(t)
+}
+
+// withStarter are the neighbours, of which Java has the starter.
+type withStarter struct {
+	*neighbours
+	by initiators
+	// extraWrite is what comes of a transaction of Java's that would commit 2 rows, one of them unknown to it.
+	extraWrite outcome
+}
+
+// startWithStarter returns nil outside of the namespace, where it has run the test.
+func startWithStarter(t *testing.T, seata string, environment ...string) *withStarter {
+	if !testenv.InNamespace() {
+		testenv.NeedJava(t)
+		testenv.RunInNamespace(t, append(environment, classpathVariable+"="+starterClasspath(t, seata),
+			testenv.QiaoVariable+"="+testenv.QiaoProgram(t), "QIAO_BUSINESSKEY=#orderId")...)
+		return nil
+	}
+	n := startNeighbours(t)
+	s := &withStarter{n, n.initiators(t), reported(2)}
+	if os.Getenv("QIAO_CHECKED") != "" {
+		s.extraWrite = refused
+	}
+	return s
+}
+
+func starterClasspath(t *testing.T, seata string) string {
+	compiled, err := javapeer.Compile("plans", "plans/src")
+	require.NoError(t, err)
+	service, _, _ := strings.Cut(compiled, ":")
+	pom, err := os.ReadFile("plans/pom.xml")
+	require.NoError(t, err)
+	require.Contains(t, string(pom), seataStarter)
+	libraries, err := testenv.MavenClasspath([]byte(strings.Replace(string(pom), seataStarter, seata, 1)))
+	require.NoError(t, err)
+	return service + ":" + starterJar(t) + ":" + libraries
+}
+
+func starterJar(t *testing.T) string {
+	jar, err := javapeer.Starter("../../../../java")
+	require.NoError(t, err)
+	return jar
+}
+
+func (s *withStarter) testAll(t *testing.T) {
+	t.Run("Java begins", s.testJavaBegins)
+	t.Run("Java at the end", s.testJavaAtTheEnd)
+	t.Run("Java in the middle", s.testJavaInTheMiddle)
+	t.Run("streamed replies", s.testStreams)
+	t.Run("traps", s.testTraps)
+	t.Run("a proxy drops the XID", s.testLostXID)
+	t.Run("a refusal says why", s.testRefusal)
+}
+
+// fromJava has each way in which Java calls a service in Go, or one in Java.
+func fromJava(web string, ports map[string]int) []string {
+	dubbo, triple := address("dubbo", ports), address("tri", ports)
+	return []string{web, "feign+" + web, "restclient+" + web, dubbo, triple, "async+" + dubbo, "async+" + triple}
+}
+
+// ordered has Java begin a transaction. The first call is patient, whatever follows.
+func ordered(steps ...step) step { return call(javaHTTP+"/order", steps...) }
+
+func (s *withStarter) testJavaBegins(t *testing.T) {
+	s.warmUp(t)
+	for _, at := range slices.Concat(fromJava(s.goHTTP, goPorts), fromJava(javaHTTP, javaPorts)) {
+		s.expect(t, at+": two calls", committed(3), nil, ordered(call(at, write), write, call(at, write)))
+		s.expect(t, at+": a failure without work", committed(1), nil, ordered(optional(call(at, fail)), write))
+		s.expect(t, at+": a fallback", s.extraWrite, nil, ordered(optional(call(at, write, fail)), write))
+		s.expect(t, at+": a rollback", outcome{}, nil, ordered(call(at, write), write, fail))
+	}
+	for over := range goPorts {
+		at := address(over, goPorts)
+		s.expect(t, over+": a retry", s.extraWrite, nil, ordered(impatient(call(at, write, stallOnce)), s.settle))
+	}
+	s.expect(t, "a time-out and a fallback", s.extraWrite, nil, ordered(optional(call(s.goHTTP, write, stall)), write))
+}
+
+// warmUp loads Java's classes, which would take longer than the time-outs of its calls.
+func (s *withStarter) warmUp(t *testing.T) {
+	_, err := s.play(t, nil, ordered(write, optional(call(javaHTTP, write)), optional(call(s.goHTTP, write)), fail))
+	require.ErrorContains(t, err, "as planned")
+}
+
+func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
+	for _, java := range []string{javaHTTP, javaHTTP + "/later", address("dubbo", javaPorts), address("tri", javaPorts)} {
+		succeeds, breaks := call(java, write), optional(call(java, write, fail))
+		s.expect(t, java+": successes", committed(2), s.by.preset, succeeds, optional(call(java, fail)), succeeds)
+		s.expect(t, java+": a fallback", reported(2), s.by.plain, breaks, write)
+		s.expect(t, java+": a fallback, checked", refused, s.by.checked, breaks, write)
+	}
+	s.expect(t, "a time-out", refused, s.by.checked, optional(impatient(call(javaHTTP, write, s.stallJava))), write)
+}
+
+func (s *withStarter) testJavaInTheMiddle(t *testing.T) {
+	for _, java := range []string{javaHTTP, address("dubbo", javaPorts), address("tri", javaPorts)} {
+		for _, behind := range fromJava(s.goHTTP, goPorts) {
+			name := java + ", then " + behind
+			s.expect(t, name, committed(3), s.by.preset, call(java, call(behind, write), write, call(behind, write)))
+			s.expect(t, name+": a fallback", refused, s.by.checked, call(java, optional(call(behind, write, fail)), write))
+		}
+	}
+	retried := impatient(call(address("dubbo", goPorts), write, stallOnce))
+	s.expect(t, "a retry", refused, s.by.checked, call(javaHTTP, retried), s.settle)
+}
+
+func (s *withStarter) testStreams(t *testing.T) {
+	const stream = javaHTTP + "/stream"
+	s.expect(t, "work after the headers", committed(2), s.by.preset, call(stream, write, call(s.goHTTP, write)))
+	s.expect(t, "a fallback after the headers", refused, s.by.checked, call(stream, optional(call(s.goHTTP, write, fail))))
+	for _, client := range []string{"", "feign+", "restclient+"} {
+		s.expect(t, client+"a broken reply", refused, nil, ordered(optional(call(client+stream, write, fail)), write))
+	}
+
+	// The handler waits until its first line has arrived, and fails unseen by a caller that reads no further.
+	proceed := make(chan struct{})
+	gate := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-proceed }))
+	defer gate.Close()
+	err := s.by.checked.Run(t.Context(), tm.Options{Name: "stream", Timeout: patience}, func(ctx context.Context) error {
+		request := s.request(ctx, t, stream, write, step{Op: "AWAIT", At: gate.URL}, fail)
+		_, outgoing := carry.Send(ctx, "stream", nil)
+		for _, pair := range outgoing.Replace(nil) {
+			request.Header[pair[0]] = []string{pair[1]}
+		}
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		defer response.Body.Close()
+		line, _ := bufio.NewReader(response.Body).ReadString('\n')
+		assert.Equal(t, "begun\n", line)
+		close(proceed)
+		_, _ = io.Copy(io.Discard, response.Body) // as through a proxy that hides the break
+		return outgoing.Done(nil, response.Header)
+	})
+	assert.ErrorIs(t, err, tm.ErrMismatch, "the handler has revoked its receipt")
+}
+
+func (s *withStarter) testTraps(t *testing.T) {
+	s.expect(t, "a call within the JVM", committed(3), nil, ordered(write, call("injvm+", write), write))
+	s.expect(t, "a write after it is rolled back", outcome{}, nil, ordered(call("injvm+", write), write, fail))
+	for over := range javaPorts {
+		audit := suspend(call(address(over, goPorts), write))
+		s.expect(t, over+": a suspended call", outcome{rows: 1}, s.by.checked, call(address(over, javaPorts), write, audit), fail)
+	}
+	before := s.hazards(t)["lost-xid"]
+	_, err := s.play(t, nil, ordered(write, call("rollback+"), call(address("dubbo", goPorts), write)))
+	assert.Error(t, err)
+	s.awaitLostXID(t, before, "followed a manual rollback")
+}
+
+func (s *withStarter) testLostXID(t *testing.T) {
+	before, rows := s.hazards(t)["lost-xid"], s.rows(t)
+	err := s.by.checked.Run(t.Context(), tm.Options{Name: "lost"}, func(ctx context.Context) error {
+		request := s.request(ctx, t, javaHTTP, write)
+		request.Header.Set(carry.KeyCall, ext.Call{XID: xid.FromContext(ctx), Path: "1.", Checked: true}.String())
+		response, err := http.DefaultClient.Do(request)
+		require.NoError(t, err)
+		assert.Equal(t, http.StatusBadRequest, response.StatusCode)
+		return response.Body.Close()
+	})
+	require.NoError(t, err)
+	assert.Equal(t, rows, s.rows(t))
+	s.awaitLostXID(t, before, "has lost TX_XID")
+}
+
+func (s *withStarter) testRefusal(t *testing.T) {
+	_, err := s.play(t, nil, ordered(optional(call(address("dubbo", goPorts), write, fail))))
+	require.ErrorContains(t, err, "CommitRefusedException")
+	assert.ErrorContains(t, err, `in table work, behind the call "qiao.plans.runner/run"`)
+	assert.Equal(t, "order-7", s.hazard(t, "refused-commit").Key)
+}
+
+func (s *withStarter) request(ctx context.Context, t *testing.T, at string, steps ...step) *http.Request {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, at+"/run?plan="+url.QueryEscape(plan(steps...)), nil)
+	require.NoError(t, err)
+	return request
+}
+
+func (s *withStarter) hazard(t *testing.T, kind string) (found operator.Hazard) {
+	for _, h := range s.overview(t).Hazards {
+		if h.Kind == kind {
+			found = h.Examples[0]
+		}
+	}
+	return found
+}
+
+// awaitLostXID waits for a report that Java sends in the background.
+func (s *withStarter) awaitLostXID(t *testing.T, before uint64, cause string) {
+	require.Eventually(t, func() bool { return s.hazards(t)["lost-xid"] > before }, time.Minute, 20*time.Millisecond)
+	assert.Contains(t, s.hazard(t, "lost-xid").Cause, cause)
+}

@@ -1,0 +1,97 @@
+package io.github.qiaotx.spring.receipt;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.util.List;
+import java.util.Map;
+import org.junit.jupiter.api.Test;
+
+class ScopeTest {
+    private static final String XID = "h:8091:42";
+    private static final long ID = 1295; // zz
+
+    private static Scope handler(String parameters) {
+        return new Scope(Call.parse(XID + parameters).orElseThrow(), false, ID);
+    }
+
+    private static String receipt(Scope scope) {
+        return scope.receipt().encode(Receipt.REPLY_ROOM);
+    }
+
+    @Test
+    void countsEachConfirmedBranchOfItsOwnOnce() {
+        Scope scope = handler(";path=2.");
+        assertThat(receipt(scope)).isEqualTo("42");
+        assertThat(scope.mark()).isEqualTo("~q~zz~2.");
+        assertThat(receipt(scope)).as("an answer may have been lost").isEqualTo("42 zz:0");
+        List.of("a~q~zz~2.", "a~q~zz~2.", "b~q~zz~2.", "c~q~yy~2.").forEach(scope::confirm);
+        assertThat(receipt(scope)).isEqualTo("42 zz:2");
+    }
+
+    @Test
+    void acceptsOnlyWhatHasSucceeded() {
+        Scope scope = Scope.ofInitiator(XID, true);
+        OutgoingCall first = scope.call("POST a/b");
+        assertThat(first.header()).isEqualTo(XID + ";path=1.;checked=1");
+        first.succeeded(List.of("41 old:1, 42 a:1"));
+        scope.call("without a receipt").succeeded(List.of());
+        scope.call("revoked").succeeded(List.of("42 b:1", "42 failed"));
+        scope.call("unanswered");
+        OutgoingCall broken = scope.call("broken");
+        broken.succeeded(List.of("42 c:1"));
+        broken.failed();
+        assertThat(receipt(scope)).isEqualTo("42 ?2. a:1");
+        assertThat(scope.callNames()).startsWith("POST+a%2Fb without+a+receipt revoked");
+    }
+
+    @Test
+    void passesTheFlagsOnAndNumbersFromItsId() {
+        assertThat(handler(";path=2.;retry=1;checked=1;to=x").call("").header())
+                .isEqualTo(XID + ";path=2.100.;checked=1;retry=1");
+    }
+
+    @Test
+    void aCallWithoutRoomInItsPathStillDiffers() {
+        String path = "1.".repeat(Call.MAX_PATH / 2);
+        assertThat(handler(";path=" + path).call("").header()).isEqualTo(XID + ";path=" + path + ";from=zz");
+    }
+
+    @Test
+    void followsTheTrailIfTheInitiatorTakesNoReceipts() {
+        Scope scope = handler(";trail=0a.");
+        assertThat(scope.mark()).isEqualTo("~t~0a.");
+        assertThat(scope.call("").header()).isEqualTo(XID + ";trail=0a.");
+        assertThat(Scopes.mark(XID)).isEqualTo("~t~0.");
+    }
+
+    @Test
+    void correctsAProvisionalReceipt() {
+        Scope scope = handler(";path=2.;checked=1");
+        assertThat(scope.revocations(true)).as("no receipt has left").isEmpty();
+        OutgoingCall running = scope.call("");
+        assertThat(scope.provisionalReceipt().encode(Receipt.REPLY_ROOM)).isEqualTo("42 ?2.00. ?2.100. zz:0");
+        running.failed();
+        OutgoingCall later = scope.call("");
+        assertThat(later.path()).isEqualTo("2.00.101.");
+        later.succeeded(List.of("42 a:1"));
+        assertThat(scope.revocations(false)).isEqualTo(Map.of("0:2.00.", "42 a:1", "0:2.100.", "42"));
+        assertThat(scope.revocations(true)).isEqualTo(Map.of("zz:2.", "0"));
+    }
+
+    @Test
+    void anotherThreadWorksForTheOnlyHandler() {
+        Scope first = handler(";path=1.");
+        Scope second = handler(";path=2.");
+        Scopes.open(first);
+        assertThat(Scopes.current(XID)).containsSame(first);
+        Scopes.open(second);
+        assertThat(Scopes.mark(XID)).isEmpty();
+        try (Scopes.Binding unused = Scopes.bind(second)) {
+            assertThat(Scopes.current(XID)).containsSame(second);
+            assertThat(Scopes.current("h:8091:43")).isEmpty();
+        }
+        Scopes.close(first);
+        Scopes.close(second);
+        assertThat(Scopes.all(XID)).isEmpty();
+    }
+}
