@@ -19,7 +19,7 @@ import (
 // A released preset never changes.
 func TestTheSafeguardsOfPreset1(t *testing.T) {
 	const want = client.CheckedCommits | client.FinishedCalls | client.FreshReplies | client.LastingTasks | client.PreparedBranches |
-		client.LiveInitiators | client.StrictWrites | client.LockedReads | client.DecidedAnswers
+		client.LiveInitiators | client.StrictWrites | client.LockedReads | client.DecidedAnswers | client.SuccessfulCalls
 	c := open(t, client.Config{Preset: 1}, startTC(t))
 	assert.Equal(t, want, c.RM().(preset.Provider).Safeguards())
 	assert.Equal(t, want, preset.OfProcess())

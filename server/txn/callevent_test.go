@@ -58,6 +58,34 @@ func TestUnverifiedOrphans(t *testing.T) {
 	}
 }
 
+func TestUnverifiedOrphansAreRefusedOnlyOnRequest(t *testing.T) {
+	for commit, want := range map[Commit]ext.HazardKind{
+		{}:              ext.HazardOrphan,
+		{Checked: true}: ext.HazardOrphan,
+		{Checked: true, RollbackOnFailedCalls: true}: ext.HazardRefused,
+	} {
+		s := withEvents("~t~0a. abandoned:0a.")
+		s.XID = testXID
+		s.Revision = 1
+		s.Global.Status = protocol.StatusBegin
+		s.Global.TimeoutMillis = 60_000
+		_, effects, err := Machine{}.Step(*s, 0, commit)
+		require.NoError(t, err)
+		var reported ext.HazardKind
+		var decided protocol.GlobalStatus
+		for _, e := range effects {
+			switch e := e.(type) {
+			case Hazard:
+				reported = e.Kind
+			case Decided:
+				decided = e.Status
+			}
+		}
+		assert.Equal(t, want, reported, "%+v", commit)
+		assert.Equal(t, want == ext.HazardRefused, decided == protocol.StatusRollbacking, "%+v", commit)
+	}
+}
+
 // Only a commit that has happened is reported, and only if the handler has a branch.
 func TestAnEventAfterTheDecision(t *testing.T) {
 	for _, outcome := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusRollbacked} {

@@ -74,11 +74,12 @@ func Abandoned(t *testing.T, serve func(handler Func) Func) {
 		}))
 		select {
 		case <-e.Told:
-		case <-time.After(time.Minute):
+		case <-time.After(20 * time.Second):
 		}
-		require.Equal(t, "abandoned", e.String(), "the caller %s while the handler runs", how)
+		told := e.String()
 		close(running)
 		cancel()
+		require.Equal(t, "abandoned", told, "the caller %s while the handler runs", how)
 	}
 	require.Empty(t, inTime.String())
 }
