@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours isolated newest bench orders compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -25,6 +25,8 @@ SCHEDULES ?=
 TREES ?= 10000
 CASES ?= 100000
 SEED ?= $(shell date +%s)
+STACKS ?= .
+HOTROW ?=
 FAILOVER ?=
 CHAOS ?=
 FROM ?= 684ec48
@@ -125,6 +127,11 @@ schedules: ## AT against plain transactions, for each pair of statements in ever
 calltrees: ## generated trees of calls through real frameworks and nginx, with and without faults; TREES=500 SEED=42 shortens and repeats
 	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED)
 
+starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
+	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
+	go test -count=1 -v -timeout 1h ./test/starter -long
+	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
+
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
@@ -181,8 +188,8 @@ orders: build ## an application's orders in every mode, on throw-away databases;
 compare: build ## the same orders under Qiao, Java Seata and seata-go; DATABASES=MariaDB COMPARE='--workload uncontended --jvm-warmup 1m' chooses (needs Maven)
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C test/seatago test -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(COMPARE)
 
-hotrow: build ## Go and a Spring service on one row: orders a second and failures of each; HOTROW='-hot-for 30s -hot-callers 4' changes the load (needs Maven)
-	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench HotRow -benchtime 1x -timeout 24h -args $(HOTROW)
+hotrow: build ## a Spring service with and without the starter: failures on one row, alone and beside Go, and the rate on rows of its own; HOTROW='-hot-for 30s -hot-orm jpa -hot-database PostgreSQL' changes the run (needs Maven)
+	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench 'HotRow|OwnRows' -benchtime 1x -timeout 24h -args $(HOTROW)
 
 overload: build ## a server on 15 % of a processor that is asked for three times what it can do: who is refused, how long the others take (needs root)
 	@script/overload $(OVERLOAD)

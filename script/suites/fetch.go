@@ -15,7 +15,7 @@ import (
 var mavenProjects = []string{
 	"test/javaclient/peer", "internal/testing/testenv/javatc", "test/javaclient/spring", "client/dubbo/internal/dubbojava/java",
 	"test/javaclient/v0", "internal/testing/testenv/rocketmq", "client/dubbomq/testdata/java", "client/grpc/testdata/java",
-	"script/tidy/testdata/checkstyle", "client/dubbo/internal/dubbojava/plans",
+	"script/tidy/testdata/checkstyle", "test/javaclient/stock", "client/dubbo/internal/dubbojava/plans",
 }
 
 // fetch fills the user's caches with the largest downloads of the integration tests. CI runs it beside make test.

@@ -3,135 +3,89 @@
 package javaclient
 
 import (
-	"context"
-	"database/sql"
-	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
-	"net/http"
-	"net/url"
+	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
-	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-
-	"github.com/qiao-tx/qiao/client"
-	"github.com/qiao-tx/qiao/datasource"
-	"github.com/qiao-tx/qiao/internal/testing/javapeer"
-	"github.com/qiao-tx/qiao/internal/testing/testenv"
-	"github.com/qiao-tx/qiao/tm"
 )
 
 var (
-	hotFor     = flag.Duration("hot-for", 10*time.Second, "how long BenchmarkHotRow runs each mix")
-	hotPayment = flag.Duration("hot-payment", 10*time.Millisecond, "the time from an order's write to its decision")
-	hotCallers = flag.Int("hot-callers", 8, "the callers in each language")
+	hotFor      = flag.Duration("hot-for", 10*time.Second, "how long the benchmarks run each mix")
+	hotPayment  = flag.Duration("hot-payment", 10*time.Millisecond, "the time from an order's write to its decision, on one row")
+	hotCallers  = flag.Int("hot-callers", 16, "the callers in Java")
+	hotGo       = flag.Int("hot-go-callers", 8, "the callers in Go")
+	hotStyles   = flag.String("hot-styles", "autocommit,transactional,for-update,by-owner", "how Java writes the row")
+	hotORM      = flag.String("hot-orm", "mybatis", "mybatis or jpa")
+	hotDatabase = flag.String("hot-database", "MariaDB", "MariaDB, MySQL or PostgreSQL")
+	hotSeata    = flag.String("hot-seata", newestSeata, "the version of Seata's client")
+	hotRounds   = flag.Int("hot-rounds", 10, "the turns that both services take on rows of their own")
 )
 
-var errDeclined = errors.New("declined")
+// startBoth starts the Spring service without Qiao's starter and with it, both with default settings, and warms them up.
+func startBoth(b *testing.B) (s *stock, plain, starter seller) {
+	s = openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
+	const quiet = "-Dlogging.level.root=off"
+	plain, starter = s.inJava(s.startJava(b, false, quiet)), s.inJava(s.startJava(b, true, quiet))
+	for style := range strings.SplitSeq(*hotStyles, ",") {
+		for _, service := range []seller{plain, starter} {
+			require.Empty(b, s.sell(b.Context(), service, onOwnRows(style, lasting(*hotFor/2))).failures)
+		}
+	}
+	return s, plain, starter
+}
 
-// BenchmarkHotRow has Go and a Spring service, both with default settings, debit one row. A tenth of the orders roll back.
+func lasting(d time.Duration) func() bool {
+	end := time.Now().Add(d)
+	return func() bool { return time.Now().Before(end) }
+}
+
+func onOwnRows(style string, more func() bool) load {
+	return load{*hotCallers, func(caller int) (order, bool) { return order{style: style, account: caller}, more() }}
+}
+
+// BenchmarkHotRow has a Spring service debit one row, alone and beside Go.
 func BenchmarkHotRow(b *testing.B) {
-	testenv.NeedJava(b)
-	classpath, err := javapeer.Compile("spring", "spring/src/main/java")
-	require.NoError(b, err)
-	tc, dsn := testenv.Qiao(b), testenv.MariaDB(b)
-	jdbc, plain := database(b, dsn)
-	shop := &banks{web: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *hotCallers}}}
-	defer shop.web.CloseIdleConnections()
-	shop.app, err = client.Open(b.Context(), client.Config{Addresses: []string{tc.Address()}, ApplicationID: "go-shop"})
-	require.NoError(b, err)
-	defer func() { assert.NoError(b, shop.app.Close(context.Background())) }()
-	inner, err := (&mysql.MySQLDriver{}).OpenConnector(dsn)
-	require.NoError(b, err)
-	connector, err := datasource.Wrap(b.Context(), shop.app.RM(), inner, datasource.Config{DSN: dsn, Dialect: datasource.MySQL})
-	require.NoError(b, err)
-	shop.db = sql.OpenDB(connector)
-	defer func() { assert.NoError(b, shop.db.Close()) }()
-	java := javapeer.Launch(b, javapeer.Program{Classpath: classpath, Main: "qiao.spring.Service", Options: []string{
-		"-Dspring.datasource.url=" + jdbc, "-Dseata.service.grouplist.default=" + tc.Address(), "-Dlogging.level.root=off",
-	}})
-	shop.spring = fmt.Sprintf("http://127.0.0.1:%d", java.Ready.Port)
-
-	var sold atomic.Int64
-	sell(b.Context(), shop.orderInJava, "for-update", &sold) // warms the JVM up
-	for _, inJava := range []string{"none", "autocommit", "for-update", "transactional"} {
-		for _, inGo := range []string{"none", "autocommit", "transaction"} {
-			ours := make(chan string)
-			go func() { ours <- sell(b.Context(), shop.orderInGo, inGo, &sold) }()
-			theirs := sell(b.Context(), shop.orderInJava, inJava, &sold)
-			fmt.Printf("Java %-13s %-32s Go %-11s %s\n", inJava, theirs, inGo, <-ours)
+	s, plain, starter := startBoth(b)
+	sell := func(place seller, callers int, style string) sales {
+		return s.sell(b.Context(), place, onOneRow(callers, style, *hotPayment, lasting(*hotFor)))
+	}
+	fmt.Printf("%s; Go alone %s\n", s.stack, sell(s.inGo, *hotGo, "transactional"))
+	for style := range strings.SplitSeq(*hotStyles, ",") {
+		for i, service := range []seller{plain, starter} {
+			alone := sell(service, *hotCallers, style)
+			ofGo := make(chan sales)
+			go func() { ofGo <- sell(s.inGo, *hotGo, "transactional") }()
+			beside := sell(service, *hotCallers, style)
+			fmt.Printf("%-13s %-7s  alone %-28s beside Go %-28s Go %s\n", style, []string{"Seata", "starter"}[i], alone, beside, <-ofGo)
+			s.checkBooks(b)
 		}
 	}
-	assert.EventuallyWithT(b, func(c *assert.CollectT) {
-		var money int64
-		require.NoError(c, plain.QueryRow("SELECT money FROM account WHERE id = 1").Scan(&money))
-		assert.Equal(c, 100-sold.Load(), money)
-	}, patience, 100*time.Millisecond)
 }
 
-// sell places orders of one style, adds those that commit to sold, and describes the result.
-func sell(ctx context.Context, order func(ctx context.Context, style string, declined bool) error, style string, sold *atomic.Int64) string {
-	if style == "none" {
-		return ""
-	}
-	var all, committed, failed atomic.Int64
-	var callers sync.WaitGroup
-	began := time.Now()
-	for range *hotCallers {
-		callers.Go(func() {
-			for ; time.Since(began) < *hotFor; all.Add(1) {
-				if err := order(ctx, style, rand.IntN(10) == 0); err == nil {
-					committed.Add(1)
-				} else if !strings.Contains(err.Error(), errDeclined.Error()) {
-					failed.Add(1)
-				}
-			}
-		})
-	}
-	callers.Wait()
-	sold.Add(committed.Load())
-	return fmt.Sprintf("%5.1f/s, %d of %d failed", float64(committed.Load())/time.Since(began).Seconds(), failed.Load(), all.Load())
-}
-
-func (b *banks) orderInJava(ctx context.Context, style string, declined bool) error {
-	_, err := b.ask(ctx, b.spring+"/order", url.Values{
-		"style": {style}, "millis": {fmt.Sprint(hotPayment.Milliseconds())}, "declined": {fmt.Sprint(declined)},
-	})
-	return err
-}
-
-func (b *banks) orderInGo(ctx context.Context, style string, declined bool) error {
-	return b.app.TM().Run(ctx, tm.Options{Name: "order"}, func(ctx context.Context) error {
-		if err := b.debit(ctx, style); err != nil {
-			return err
+// BenchmarkOwnRows shows what the starter costs without contention. The services take turns, since the machine's speed varies.
+func BenchmarkOwnRows(b *testing.B) {
+	s, plain, starter := startBoth(b)
+	for style := range strings.SplitSeq(*hotStyles, ",") {
+		rate := func(service seller) float64 {
+			result := s.sell(b.Context(), service, onOwnRows(style, lasting(*hotFor/5)))
+			require.Empty(b, result.failures)
+			s.checkBooks(b)
+			return result.rate()
 		}
-		time.Sleep(*hotPayment) // the workload's call of another service
-		if declined {
-			return errDeclined
+		var rates, ratios []float64
+		for range *hotRounds {
+			without := rate(plain)
+			rates = append(rates, without)
+			ratios = append(ratios, rate(starter)/without)
 		}
-		return nil
-	})
-}
-
-func (b *banks) debit(ctx context.Context, style string) error {
-	const debit = "UPDATE account SET money = money - 1 WHERE id = 1"
-	if style == "autocommit" {
-		_, err := b.db.ExecContext(ctx, debit)
-		return err
+		slices.Sort(rates)
+		slices.Sort(ratios)
+		median := len(ratios) / 2
+		fmt.Printf("%-13s Seata %.0f/s; with the starter %.2f of that (median of %d, from %.2f to %.2f)\n",
+			style, rates[median], ratios[median], len(ratios), ratios[0], ratios[len(ratios)-1])
 	}
-	tx, err := b.db.BeginTx(ctx, nil)
-	if err != nil {
-		return err
-	}
-	if _, err := tx.ExecContext(ctx, debit); err != nil {
-		return errors.Join(err, tx.Rollback())
-	}
-	return tx.Commit()
 }

@@ -1,0 +1,322 @@
+//go:build linux
+
+package javaclient
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/datasource/at"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/rm"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+var allStacks = flag.Bool("all-stacks", false, "test the starter's queue with each ORM, database and end of Seata's versions")
+
+const oldestSeata, newestSeata = "2.1.0", "2.6.0"
+
+// lease is how long a reservation lasts that nobody releases.
+const lease = 10 * time.Second
+
+// TestStarterQueuesForRows runs a Spring service with Qiao's starter, and default settings, beside a Go service.
+func TestStarterQueuesForRows(t *testing.T) {
+	t.Parallel()
+	for _, orm := range []string{"mybatis", "jpa"} {
+		for _, database := range []string{"MariaDB", "MySQL", "PostgreSQL"} {
+			for _, seata := range []string{newestSeata, oldestSeata} {
+				on := stack{orm, database, seata}
+				t.Run(on.String(), func(t *testing.T) {
+					if on != (stack{"mybatis", "MariaDB", newestSeata}) && !*allStacks {
+						testenv.LeftTo(t, "make starter")
+					}
+					testQueue(t, on)
+				})
+			}
+		}
+	}
+}
+
+type queueTest struct {
+	*stock
+	java     string
+	operator *operator.Client
+}
+
+func testQueue(t *testing.T, on stack) {
+	s := openStock(t, on)
+	q := queueTest{s, s.startJava(t, true), &operator.Client{Server: s.tc.Address()}}
+	for _, style := range orderStyles { // a first request is slow enough to make others time out
+		require.Empty(t, s.sell(t.Context(), s.inJava(q.java), onOneRow(1, style, 0, times(3))).failures, style)
+	}
+	t.Run("keys", q.testKeys)
+	t.Run("orders", q.testOrders)
+	t.Run("snapshot", q.testSnapshot)
+	t.Run("errors", q.testErrors)
+	t.Run("release", q.testRelease)
+	t.Run("limit", q.testLimit)
+	t.Run("deadlock", q.testDeadlock)
+	t.Run("no queue", q.testNoQueue)
+	t.Run("connection for the rollback", q.testSpareConnection)
+	t.Run("one row", q.testOneRow)
+	s.checkBooks(t)
+}
+
+var orderStyles = []string{"autocommit", "transactional", "for-update", "by-owner"}
+
+func times(n int64) func() bool {
+	var done atomic.Int64
+	return func() bool { return done.Add(1) <= n }
+}
+
+// sqlStep is a statement for Java. It is prepared if it has arguments, and a batch if it has several lists of them.
+type sqlStep struct {
+	SQL       string  `json:"sql"`
+	Arguments [][]any `json:"arguments"`
+}
+
+func text(sql string) sqlStep                            { return sqlStep{SQL: sql} }
+func withArguments(sql string, arguments ...any) sqlStep { return sqlStep{sql, [][]any{arguments}} }
+
+func committed(steps ...sqlStep) []sqlStep {
+	return slices.Concat([]sqlStep{text("BEGIN")}, steps, []sqlStep{text("COMMIT")})
+}
+
+func debitOf(id int) sqlStep {
+	return withArguments("UPDATE account SET money = money - 1 WHERE id = ?", id)
+}
+
+// outcome has the first value of each query, and the count of each other statement.
+type outcome struct {
+	results []string
+	err     error
+}
+
+// start has Java run steps in a global transaction, if x is not empty.
+func (q queueTest) start(t *testing.T, path, x string, steps []sqlStep) <-chan outcome {
+	body, err := json.Marshal(steps)
+	require.NoError(t, err)
+	done := make(chan outcome, 1)
+	go func() {
+		var o outcome
+		answer, err := q.post(xid.NewContext(t.Context(), x), q.java+path, bytes.NewReader(body))
+		if err == nil {
+			err = json.Unmarshal(answer, &o.results)
+		}
+		o.err = err
+		done <- o
+	}()
+	return done
+}
+
+func (q queueTest) run(t *testing.T, tx *tm.Tx, steps ...sqlStep) <-chan outcome {
+	return q.start(t, "/statements", tx.XID(), steps)
+}
+
+// begin returns a transaction that is rolled back with the test, unless it ends before.
+func (q queueTest) begin(t *testing.T) *tm.Tx {
+	tx, err := q.app.TM().Begin(t.Context(), tm.Options{Name: t.Name()})
+	require.NoError(t, err)
+	t.Cleanup(func() {
+		_ = tx.Rollback(context.Background()) // fails if it has committed
+		_, err := q.app.TM().Wait(context.Background(), tx.XID())
+		assert.NoError(t, err)
+	})
+	return tx
+}
+
+// hold returns a transaction in which Java has run steps.
+func (q queueTest) hold(t *testing.T, steps ...sqlStep) *tm.Tx {
+	tx := q.begin(t)
+	require.NoError(t, (<-q.run(t, tx, committed(steps...)...)).err)
+	return tx
+}
+
+// waiting returns what the coordinator's queue shows, once that has n waits.
+func (q queueTest) waiting(t *testing.T, n int) (waits []operator.Wait) {
+	t.Helper()
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		page, err := q.operator.Waits(t.Context())
+		require.NoError(c, err)
+		waits = page.Items
+		require.GreaterOrEqual(c, len(waits), n)
+	}, time.Minute, 5*time.Millisecond)
+	return waits
+}
+
+// testKeys has statements wait for the lock that Seata has registered for a row. One that had the row locked in the
+// database meanwhile would fail when the holder rolls back.
+func (q queueTest) testKeys(t *testing.T) {
+	q.exec(t, "CREATE TABLE line (shop INT, item BIGINT, n INT, PRIMARY KEY (shop, item))")
+	q.exec(t, "INSERT INTO line VALUES (1, 2, 0), (2, 1, 0)")
+	q.exec(t, "CREATE TABLE price (code VARCHAR(9), day DATE, n INT, PRIMARY KEY (code, day))")
+	q.exec(t, "INSERT INTO price VALUES ('Abc', '2024-05-06', 0)")
+	const debit = "UPDATE account SET money = money - 1 WHERE "
+	line := withArguments("UPDATE line SET n = n + 1 WHERE item = ? AND shop = ?", 2, 1)
+	price := text("UPDATE price SET n = n + 1 WHERE code = 'Abc'")
+	cases := map[string]struct {
+		held   sqlStep
+		waiter []sqlStep
+		want   []string
+	}{
+		"literal":         {debitOf(2), committed(text(debit + "id = 2")), []string{"1"}},
+		"autocommit":      {debitOf(2), []sqlStep{debitOf(2)}, []string{"1"}},
+		"later statement": {debitOf(2), committed(debitOf(3), debitOf(2)), []string{"1", "1"}},
+		"more conditions": {debitOf(2), committed(withArguments(debit+"money > ? AND id = ? AND owner <> LOWER('X')", -1, 2)), []string{"1"}},
+		"other column":    {debitOf(2), committed(withArguments(debit+"owner = ?", "owner2")), []string{"1"}},
+		"key as text":     {debitOf(2), committed(text(debit + "id = '02'")), []string{"1"}},
+		"list":            {debitOf(3), committed(withArguments(debit+"id IN (?, ?)", 2, 3)), []string{"2"}},
+		"batch":           {debitOf(3), committed(sqlStep{debit + "id = ?", [][]any{{2}, {3}}}), []string{"2"}},
+		"batch by owner":  {debitOf(3), committed(sqlStep{debit + "owner = ?", [][]any{{"owner2"}, {"owner3"}}}), []string{"2"}},
+		"delete":          {debitOf(2), committed(withArguments("DELETE FROM account WHERE id = ?", 2)), []string{"1"}},
+		"for update":      {debitOf(2), committed(withArguments("SELECT a.money FROM account a WHERE a.id = ? FOR UPDATE", 2)), []string{"0"}},
+		"limit":           {debitOf(2), committed(withArguments("SELECT money FROM account WHERE id > ? ORDER BY id LIMIT 1 FOR UPDATE", 1)), []string{"0"}},
+		"composite key":   {line, committed(line), []string{"1"}},
+		"text and date":   {price, committed(price), []string{"1"}},
+	}
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			holder, waiter := q.hold(t, c.held), q.begin(t)
+			done := q.run(t, waiter, c.waiter...)
+			wait := q.waiting(t, 1)[0]
+			assert.Equal(t, []string{waiter.XID(), holder.XID()}, []string{wait.XID, wait.For})
+			require.NoError(t, holder.Rollback(t.Context()))
+			assert.Equal(t, outcome{results: c.want}, <-done)
+		})
+	}
+}
+
+// reserve gives a transaction of Go its turn for an account, and returns what ends that.
+func (q queueTest) reserve(t *testing.T, account int) (release func()) {
+	resource, _, _ := strings.Cut(q.jdbc, "?")
+	queue := q.app.RM().(rm.LockReserver)
+	turn := rm.Reservation{XID: q.begin(t).XID(), ResourceID: resource, LockKey: fmt.Sprint("account:", account), Holder: "go", Wait: lease / 2}
+	require.NoError(t, queue.ReserveLocks(t.Context(), turn))
+	return func() { queue.ReleaseLocks(t.Context(), turn) }
+}
+
+// testOrders has the ORM's statements wait for a turn of Go, which Seata's polling would pass.
+func (q queueTest) testOrders(t *testing.T) {
+	for _, style := range orderStyles {
+		t.Run(style, func(t *testing.T) {
+			release := q.reserve(t, 1)
+			done := make(chan error, 1)
+			go func() { done <- q.inJava(q.java)(t.Context(), order{style: style, account: 1}) }()
+			q.waiting(t, 1)
+			release()
+			require.NoError(t, <-done)
+			q.sold.Add(1)
+			q.checkBooks(t)
+		})
+	}
+}
+
+// testSnapshot: a transaction that has waited for one row sees what was committed meanwhile in others.
+func (q queueTest) testSnapshot(t *testing.T) {
+	holder := q.hold(t, debitOf(2), debitOf(3))
+	steps := []sqlStep{text("UPDATE account SET money = money - 1 WHERE owner = 'owner2'"), text("SELECT money FROM account WHERE id = 3")}
+	done := q.run(t, q.begin(t), committed(steps...)...)
+	q.waiting(t, 1)
+	require.NoError(t, holder.Rollback(t.Context()))
+	assert.Equal(t, outcome{results: []string{"1", "0"}}, <-done)
+}
+
+// testErrors: the application gets the statement's own error, and not that of an aborted transaction.
+func (q queueTest) testErrors(t *testing.T) {
+	o := <-q.run(t, q.begin(t), committed(text("UPDATE account SET money = 1 WHERE colour = 'red'"))...)
+	require.ErrorContains(t, o.err, "colour")
+	assert.NotContains(t, o.err.Error(), "aborted")
+}
+
+// testRelease: rows that no branch has locked are free when the local transaction ends, though the global one goes on.
+func (q queueTest) testRelease(t *testing.T) {
+	lock := text("SELECT money FROM account WHERE id = 2 FOR UPDATE")
+	miss := text("UPDATE account SET money = 1 WHERE id = 2 AND money > 5")
+	for name, steps := range map[string][]sqlStep{
+		"read":            committed(lock),
+		"read, and write": committed(lock, debitOf(3)),
+		"autocommit":      {lock},
+		"no match":        committed(debitOf(3), miss),
+		"rollback":        {text("BEGIN"), debitOf(2), text("ROLLBACK")},
+		"close":           {text("BEGIN"), debitOf(2)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			require.NoError(t, (<-q.run(t, q.begin(t), steps...)).err)
+			q.reserve(t, 2)
+		})
+	}
+}
+
+// testLimit: after the queue's limit a statement runs, and Seata fails it or lets it pass.
+func (q queueTest) testLimit(t *testing.T) {
+	q.hold(t, debitOf(2))
+	began := time.Now()
+	hit := q.run(t, q.begin(t), committed(debitOf(2))...)
+	miss := q.run(t, q.begin(t), committed(text("UPDATE account SET money = 1 WHERE id = 2 AND money > 5"))...)
+	assert.ErrorContains(t, (<-hit).err, "LockWaitTimeoutException")
+	assert.GreaterOrEqual(t, time.Since(began), at.DefaultLockWait)
+	assert.Equal(t, outcome{results: []string{"0"}}, <-miss)
+}
+
+// testDeadlock: the victim fails in time for the other to get its row.
+func (q queueTest) testDeadlock(t *testing.T) {
+	first, victim := q.hold(t, debitOf(2)), q.hold(t, debitOf(3))
+	done := q.run(t, first, committed(debitOf(3))...)
+	q.waiting(t, 1)
+	assert.ErrorContains(t, (<-q.run(t, victim, committed(debitOf(2))...)).err, "LockWaitTimeoutException")
+	require.NoError(t, victim.Rollback(t.Context()))
+	assert.Equal(t, outcome{results: []string{"1"}}, <-done)
+}
+
+// testNoQueue: statements outside of global transactions meet a held row as they do without the starter.
+func (q queueTest) testNoQueue(t *testing.T) {
+	q.hold(t, debitOf(2))
+	lock := committed(text("SELECT money FROM account WHERE id = 2 FOR UPDATE"))
+	assert.Equal(t, outcome{results: []string{"-1"}}, <-q.start(t, "/statements", "", lock))
+	assert.ErrorContains(t, (<-q.start(t, "/locked-statements", "", lock)).err, "LockWaitTimeoutException")
+}
+
+// testSpareConnection: with more callers than Hikari has connections, the holder can go on and roll back.
+func (q queueTest) testSpareConnection(t *testing.T) {
+	const poolSize, callers = 10, 16
+	holder := q.hold(t, debitOf(1))
+	var all sync.WaitGroup
+	results := make([]sales, callers)
+	for i := range callers {
+		all.Go(func() { results[i] = q.sell(t.Context(), q.inJava(q.java), onOneRow(1, "transactional", 0, times(1))) })
+		if i == 0 {
+			q.waiting(t, 1)
+		}
+	}
+	q.waiting(t, poolSize-1)
+	assert.NoError(t, (<-q.run(t, holder, committed(debitOf(2))...)).err)
+	assert.NoError(t, holder.Rollback(t.Context()))
+	all.Wait()
+	assert.Empty(t, results[0].failures, "the first waiter")
+}
+
+// testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkHotRow tells that.
+func (q queueTest) testOneRow(t *testing.T) {
+	for _, style := range orderStyles {
+		ofGo := make(chan sales)
+		go func() { ofGo <- q.sell(t.Context(), q.inGo, onOneRow(4, "transactional", 0, times(8))) }()
+		ofJava := q.sell(t.Context(), q.inJava(q.java), onOneRow(16, style, 0, times(32)))
+		t.Logf("%s: Java %s; Go %s", style, ofJava, <-ofGo)
+		assert.Positive(t, ofJava.committed, style)
+		q.checkBooks(t)
+	}
+}
