@@ -39,6 +39,7 @@ const (
 func TestStarterRefuses(t *testing.T) {
 	if s := startWithStarter(t, newestSeata, "QIAO_CHECKED=true"); s != nil {
 		s.testAll(t)
+		t.Run("a suspended transaction", s.testSuspended)
 	}
 }
 
@@ -77,6 +78,7 @@ func TestWithoutTheStarter(t *testing.T) {
 	commits("a suspended call is rolled back", 0, checked, call(address("dubbo", javaPorts), suspend(call(address("dubbo", goPorts), write))), fail)
 }
 
+// Seata 2.1.0 fails every Dubbo call outside of a transaction, also without the starter. So none is suspended here.
 func TestStarterOnTheOldestSeata(t *testing.T) {
 	if !*long && !testenv.InNamespace() {
 		testenv.LeftTo(t, "make starter")
@@ -245,14 +247,17 @@ func (s *withStarter) testStreams(t *testing.T) {
 func (s *withStarter) testTraps(t *testing.T) {
 	s.expect(t, "a call within the JVM", committed(3), nil, ordered(write, call("injvm+", write), write))
 	s.expect(t, "a write after it is rolled back", outcome{}, nil, ordered(call("injvm+", write), write, fail))
+	before := s.hazards(t)["lost-xid"]
+	_, err := s.play(t, nil, ordered(write, call("rollback+"), call(s.goHTTP, write)))
+	assert.Error(t, err)
+	s.awaitLostXID(t, before, "followed a manual rollback")
+}
+
+func (s *withStarter) testSuspended(t *testing.T) {
 	for over := range javaPorts {
 		audit := suspend(call(address(over, goPorts), write))
 		s.expect(t, over+": a suspended call", outcome{rows: 1}, s.by.checked, call(address(over, javaPorts), write, audit), fail)
 	}
-	before := s.hazards(t)["lost-xid"]
-	_, err := s.play(t, nil, ordered(write, call("rollback+"), call(address("dubbo", goPorts), write)))
-	assert.Error(t, err)
-	s.awaitLostXID(t, before, "followed a manual rollback")
 }
 
 func (s *withStarter) testLostXID(t *testing.T) {
@@ -294,6 +299,8 @@ func (s *withStarter) hazard(t *testing.T, kind string) (found operator.Hazard) 
 
 // awaitLostXID waits for a report that Java sends in the background.
 func (s *withStarter) awaitLostXID(t *testing.T, before uint64, cause string) {
-	require.Eventually(t, func() bool { return s.hazards(t)["lost-xid"] > before }, time.Minute, 20*time.Millisecond)
+	for deadline := time.Now().Add(patience); s.hazards(t)["lost-xid"] == before; time.Sleep(20 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "Java has not reported the lost XID")
+	}
 	assert.Contains(t, s.hazard(t, "lost-xid").Cause, cause)
 }

@@ -46,10 +46,16 @@ final class ReceiptTransactionManager implements TransactionManager {
         final CompletableFuture<Void> ended = new CompletableFuture<>();
 
         /** Seata repeats a commit that throws, and the coordinator gives its reason only until it has rolled back. */
-        volatile String refusal;
+        volatile CommitRefusedException refusal;
 
         Transaction(Scope scope) {
             this.scope = scope;
+        }
+    }
+
+    private record Answer(GlobalStatus status, Map<String, String> head) {
+        String mismatch() {
+            return head.get("qiao-mismatch");
         }
     }
 
@@ -102,49 +108,57 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (transaction == null) {
             return seata.commit(xid);
         }
-        if (transaction.refusal == null && checked && Coordinator.problem().isPresent()) {
-            seata.rollback(xid);
-            transaction.refusal = cannotCheck();
+        if (transaction.refusal != null) {
+            throw transaction.refusal;
         }
-        if (transaction.refusal == null) {
-            GlobalStatus status = commit(transaction);
-            if (transaction.refusal == null) {
-                transaction.ended.complete(null);
-                return status;
-            }
+        try {
+            GlobalStatus status = checked ? commitOrRefuse(transaction.scope) : commitAndWarn(transaction.scope);
+            transaction.ended.complete(null);
+            return status;
+        } catch (CommitRefusedException e) {
+            transaction.refusal = e;
+            throw e;
         }
-        throw new CommitRefusedException(xid, transaction.refusal);
     }
 
-    private GlobalStatus commit(Transaction transaction) throws TransactionException {
-        Scope scope = transaction.scope;
-        Map<String, String> head = Map.of(
-                "qiao-receipt",
-                scope.receipt().encode(Receipt.COMMIT_ROOM),
-                "qiao-calls",
-                scope.callNames(),
-                "qiao-checked",
-                checked ? "1" : "",
-                "qiao-failed-calls",
-                checked ? "1" : "",
-                "qiao-xa-failure",
-                checked ? "1" : "");
+    private GlobalStatus commitAndWarn(Scope scope) throws TransactionException {
+        Answer answer = send(scope);
+        if (answer.mismatch() != null) {
+            String remedy = "correct its data, and set qiao.checked=true";
+            LOG.warn("Transaction {} has committed, although {}; {}", scope.xid(), answer.mismatch(), remedy);
+        }
+        return answer.status();
+    }
+
+    private GlobalStatus commitOrRefuse(Scope scope) throws TransactionException {
+        String xid = scope.xid();
+        // An earlier request, whose answer was lost, may have committed.
+        if (Coordinator.problem().isPresent() && !COMMITS.contains(seata.rollback(xid))) {
+            throw new CommitRefusedException(xid, cannotCheck());
+        }
+        Answer answer = send(scope);
+        if (COMMITS.contains(answer.status())) {
+            if (!answer.head().containsKey("qiao-compared")) {
+                Hazard.UNCHECKED_COMMIT.report(xid, "an older node has committed it, and given no verdict");
+            }
+        } else if (answer.mismatch() != null) {
+            throw new CommitRefusedException(xid, answer.mismatch());
+        } else if (ROLLBACKS.contains(answer.head().getOrDefault("qiao-status", ""))) {
+            throw new CommitRefusedException(xid, "an XA branch has failed, or somebody else has asked for that");
+        }
+        return answer.status();
+    }
+
+    private Answer send(Scope scope) throws TransactionException {
+        Map<String, String> head = new HashMap<>();
+        head.put("qiao-receipt", scope.receipt().encode(Receipt.COMMIT_ROOM));
+        head.put("qiao-calls", scope.callNames());
+        if (checked) {
+            head.putAll(Map.of("qiao-checked", "1", "qiao-failed-calls", "1", "qiao-xa-failure", "1"));
+        }
         try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, head)) {
             GlobalStatus status = seata.commit(scope.xid());
-            String mismatch = exchange.answer().get("qiao-mismatch");
-            if (mismatch != null && checked) {
-                transaction.refusal = mismatch;
-            } else if (mismatch != null) {
-                LOG.warn(
-                        "Transaction {} has committed, although {}; correct its data, and set qiao.checked=true",
-                        scope.xid(),
-                        mismatch);
-            } else if (checked && ROLLBACKS.contains(exchange.answer().getOrDefault("qiao-status", ""))) {
-                transaction.refusal = "an XA branch has failed, or another service or an operator has rolled it back";
-            } else if (checked && COMMITS.contains(status) && !exchange.answer().containsKey("qiao-compared")) {
-                Hazard.UNCHECKED_COMMIT.report(scope.xid(), "an older node has committed it, and given no verdict");
-            }
-            return status;
+            return new Answer(status, exchange.answer());
         }
     }
 
