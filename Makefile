@@ -211,10 +211,10 @@ compat: ## Java clients of all versions on this coordinator and on Java's; print
 tags: ## begin a release: VERSION=v1.2.3 goes into all go.mod files, a commit, and a tag for each module
 	go -C script/release run . tag '$(VERSION)'
 
-release: ## programs, packages, image and checksums of VERSION=v1.2.3 in dist/; PLATFORMS=linux/amd64 makes only these
+release: ## programs, packages, image, jar and checksums of VERSION=v1.2.3 in dist/; PLATFORMS=linux/amd64 makes only these
 	GOTOOLCHAIN=$(RELEASED_WITH) go -C script/release run . build '$(VERSION)' $(PLATFORMS)
 
-installs: ## a release as users get it: each module fetched and compiled, the .deb installed, upgraded and removed (needs root)
+installs: ## a release as users get it: each module fetched and compiled, the .deb installed, upgraded and removed, the starter used by another project (needs root and Maven)
 	go -C script/release test -count=1 -v -timeout 60m . -long
 
 vulns: ## known vulnerabilities in what Qiao calls; fails, and says so, where it cannot look

@@ -73,7 +73,7 @@ func build(ctx context.Context, root, version string, chosen []platform) (err er
 			return err
 		}
 	}
-	if err := errors.Join(src.image(programs, dir), src.chart(dir)); err != nil {
+	if err := errors.Join(src.image(programs, dir), src.chart(dir), src.starter(ctx, dir)); err != nil {
 		return err
 	}
 	return sums(dir)

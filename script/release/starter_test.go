@@ -1,0 +1,124 @@
+package main
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// A project outside of the clone gets the starter as the manual says, from the clone or from a release, and uses it. The
+// short form only sees that the manual names the module as its POM does.
+func TestAProjectUsesTheStarter(t *testing.T) {
+	root := treeRoot(t)
+	dependency := regexp.MustCompile("(?s)```xml\n(.*?)```").FindStringSubmatch(read(t, root, "docs/java.md"))[1]
+	pom := read(t, root, "java/pom.xml")
+	for _, element := range []string{"groupId", "artifactId", "version"} {
+		own := regexp.MustCompile("<" + element + ">.*").FindString(pom)
+		assert.Contains(t, dependency, own)
+	}
+	require.Len(t, starterVersion.FindAllString(pom, -1), 1)
+	if !*long {
+		return
+	}
+	repository := taggedCopy(t)
+	qiao := filepath.Join(t.TempDir(), "qiao")
+	succeed(t, repository, "go", "build", "-trimpath", "-o", qiao, "./cmd/qiao")
+	t.Run("from the clone", func(t *testing.T) {
+		mvn := mavenWithoutQiao(t)
+		mvn(repository, "install")
+		placeOrder(t, qiao, mvn, dependency)
+	})
+	t.Run("from a release", func(t *testing.T) {
+		jar, again := releasedJar(t, repository), releasedJar(t, repository)
+		require.True(t, read(t, jar) == read(t, again), "two builds differ") // Equal would print them
+		mvn := mavenWithoutQiao(t)
+		mvn(t.TempDir(), "org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file", "-Dfile="+jar)
+		placeOrder(t, qiao, mvn, strings.Replace(dependency, "0-SNAPSHOT", strings.TrimPrefix(version, "v"), 1))
+	})
+}
+
+func TestAReleaseNeedsNoMaven(t *testing.T) {
+	t.Setenv("PATH", "")
+	require.NoError(t, source{dir: t.TempDir(), version: version}.starter(t.Context(), t.TempDir()))
+}
+
+func read(t *testing.T, path ...string) string {
+	content, err := os.ReadFile(filepath.Join(path...))
+	require.NoError(t, err)
+	return string(content)
+}
+
+func succeed(t *testing.T, dir, name string, args ...string) {
+	_, err := output(t.Context(), dir, name, args...)
+	require.NoError(t, err)
+}
+
+func releasedJar(t *testing.T, repository string) string {
+	src, err := checkOut(t.Context(), repository, version, filepath.Join(t.TempDir(), "source"))
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, src.starter(t.Context(), dir))
+	return filepath.Join(dir, "qiao-spring-boot-starter-0.9.1.jar")
+}
+
+// maven runs goals in a directory.
+type maven func(dir string, args ...string)
+
+// mavenWithoutQiao has a local repository of its own, into which what others made is linked.
+func mavenWithoutQiao(t *testing.T) maven {
+	home, err := os.UserHomeDir()
+	require.NoError(t, err)
+	shared, own := filepath.Join(home, ".m2", "repository"), t.TempDir()
+	for _, level := range [][2]string{{"", "io"}, {"io", "github"}, {"io/github", "qiao-tx"}} {
+		dir, except := level[0], level[1]
+		require.NoError(t, os.MkdirAll(filepath.Join(own, dir), 0o755))
+		entries, _ := os.ReadDir(filepath.Join(shared, dir)) // a new machine has none
+		for _, e := range entries {
+			if e.Name() != except {
+				require.NoError(t, os.Symlink(filepath.Join(shared, dir, e.Name()), filepath.Join(own, dir, e.Name())))
+			}
+		}
+	}
+	return func(dir string, args ...string) {
+		succeed(t, dir, "mvn", append([]string{"--batch-mode", "--quiet", "-Dmaven.repo.local=" + own}, args...)...)
+	}
+}
+
+// placeOrder builds and runs an application with the dependency, and finds its transaction by the business key.
+func placeOrder(t *testing.T, qiao string, mvn maven, dependency string) {
+	project := t.TempDir()
+	require.NoError(t, os.CopyFS(project, os.DirFS("testdata/spring")))
+	pom := strings.Replace(read(t, project, "pom.xml"), "<!-- the manual's dependency -->", dependency, 1)
+	require.NoError(t, os.WriteFile(filepath.Join(project, "pom.xml"), []byte(pom), 0o600))
+	mvn(project, "package")
+
+	address := startCoordinator(t, qiao)
+	succeed(t, project, "java", "-jar", "target/user.jar", "--spring.application.name=user", "--seata.service.grouplist.default="+address,
+		"--qiao.checked=true", "--qiao.business-key=#number")
+	require.EventuallyWithT(t, func(c *assert.CollectT) {
+		history, err := output(t.Context(), "", qiao, "tx", "history", "--key", "order-4711", "--server", address)
+		require.NoError(c, err)
+		require.Contains(c, history, "Committed")
+	}, time.Minute, 100*time.Millisecond)
+}
+
+func startCoordinator(t *testing.T, qiao string) (address string) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "address")
+	server := exec.CommandContext(t.Context(), qiao, "server", "--listen", "127.0.0.1:0", "--port-file", file, "--data", filepath.Join(dir, "data"))
+	require.NoError(t, server.Start())
+	t.Cleanup(func() { _ = server.Wait() }) // the end of the test's context has killed it
+	require.Eventually(t, func() bool {
+		content, _ := os.ReadFile(file)
+		address = strings.TrimSpace(string(content))
+		return address != ""
+	}, time.Minute, 10*time.Millisecond)
+	return address
+}
