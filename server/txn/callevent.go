@@ -2,6 +2,7 @@ package txn
 
 import (
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -25,16 +26,17 @@ func CallEventOf(b *storage.Branch) (ext.CallEvent, bool) {
 
 // findUnverifiedOrphans returns a mismatch if a branch has work for a call that was given up or has failed.
 func findUnverifiedOrphans(s *storage.State, periods ext.Periods, calls ext.CallNames) *Mismatch {
-	var m *Mismatch
 	if orphans := abandonedWork(s); len(orphans) > 0 {
-		m = orphanMismatch(s, orphans, calls, ": its caller had hung up or timed out")
-	} else if orphans := workOfFailedCalls(s, periods); len(orphans) > 0 {
-		m = orphanMismatch(s, orphans, calls, ": a call had failed without a receipt, and no successful one was running")
-	} else {
-		return nil
+		m := orphanMismatch(s, orphans, calls, ": its caller had hung up or timed out")
+		m.Unverified = !slices.ContainsFunc(orphans, func(id int64) bool { return pathOf(s.Branch(id)) != "" })
+		return m
 	}
-	m.Unverified = true
-	return m
+	if orphans := workOfFailedCalls(s, periods); len(orphans) > 0 {
+		m := orphanMismatch(s, orphans, calls, ": a call had failed without a receipt, and no successful one was running")
+		m.Unverified = true
+		return m
+	}
+	return nil
 }
 
 // abandonedWork returns the branches with work of the handlers whose callers have given up, and of the services behind them.

@@ -86,6 +86,11 @@ func TestUnverifiedOrphansAreRefusedOnlyOnRequest(t *testing.T) {
 	}
 }
 
+// Release 0.4.0 refuses a facade's retry under Checked alone, since both runs of the handler have marks.
+func TestAbandonedWorkWithAMarkNeedsNoRequest(t *testing.T) {
+	require.False(t, findUnverifiedOrphans(withEvents("2~1.0a. abandoned:1.0a. 3~1.0b."), "u", "").Unverified)
+}
+
 // Only a commit that has happened is reported, and only if the handler has a branch.
 func TestAnEventAfterTheDecision(t *testing.T) {
 	for _, outcome := range []protocol.GlobalStatus{protocol.StatusCommitted, protocol.StatusRollbacked} {

@@ -92,7 +92,7 @@ type Mismatch struct {
 	// Offenders are the branches that differ, as far as they are known. Service and Table are those of the first.
 	Offenders      []int64
 	Service, Table string
-	// Unverified: the events of calls have shown the difference, and not the receipt.
+	// Unverified: the offenders have no marks, so only the events of calls have shown the difference.
 	Unverified bool
 }
 

@@ -76,6 +76,8 @@ func (n *neighbours) testFacade(t *testing.T) {
 			n.expect(t, name+": the facade fails", refused, by.checked, optional(call(java, call(behind, write), fail)))
 		}
 	}
+	retried := impatient(call(address("dubbo", goPorts), write, stallOnce))
+	n.expect(t, "the facade retries", refused, by.checked, call(address("dubbo", javaPorts), retried), n.settle)
 }
 
 func (n *neighbours) testJavaGivesUp(t *testing.T) {
