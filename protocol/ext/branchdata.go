@@ -86,6 +86,14 @@ func WithRequestKey(applicationData, key string) string {
 	return requestKeyPrefix + string(quoted) + members
 }
 
+// MoveRequestKey applies WithRequestKey to a registration, so that its branch is not taken for the Go SDK's.
+func MoveRequestKey(b *protocol.BranchRegister, h Head) {
+	if key := h[protocol.HeadRequest]; key != "" && KeyMeansGoSDK(b.Type) {
+		b.ApplicationData = WithRequestKey(b.ApplicationData, key)
+		delete(h, protocol.HeadRequest)
+	}
+}
+
 // RequestKeyIn returns the key that WithRequestKey has added to the data of a branch of type t, or "".
 func RequestKeyIn(t protocol.BranchType, applicationData string) string {
 	value, found := strings.CutPrefix(applicationData, requestKeyPrefix)

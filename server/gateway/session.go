@@ -107,7 +107,7 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		from.ClientID = s.channel.Provider(action)
 	}
 	if b, ok := m.(*protocol.BranchRegister); ok && !id.Qiao {
-		moveRequestKey(b, head)
+		ext.MoveRequestKey(b, head) // here, because the leader may be older
 	}
 	if query, ok := m.(*protocol.GlobalLockQuery); ok {
 		switch op := ext.OpOf(head); {
@@ -129,14 +129,6 @@ func (s *session) request(id *peers.Identity, m protocol.Message, head map[strin
 		}
 	}
 	return s.server.request(from, m, head, reply, id)
-}
-
-// moveRequestKey keeps a branch from being taken for the Go SDK's. It happens here because the leader may be older.
-func moveRequestKey(b *protocol.BranchRegister, head map[string]string) {
-	if key := head[protocol.HeadRequest]; key != "" && ext.KeyMeansGoSDK(b.Type) {
-		b.ApplicationData = ext.WithRequestKey(b.ApplicationData, key)
-		delete(head, protocol.HeadRequest)
-	}
 }
 
 // sharesStore reports whether there may be other nodes, and no log among them.
