@@ -93,7 +93,6 @@ final class RowFinder {
             for (int i = 0; i < values.size(); i++) {
                 query.setObject(i + 1, values.get(i) instanceof Null ? null : values.get(i));
             }
-            query.setMaxRows(MAX_ROWS + 1);
             query.setQueryTimeout(LOOKUP_SECONDS);
             try (ResultSet keys = query.executeQuery()) {
                 return LockKeys.of(TableRecords.buildRecords(table, keys));
