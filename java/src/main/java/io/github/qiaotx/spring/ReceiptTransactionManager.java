@@ -88,11 +88,12 @@ final class ReceiptTransactionManager implements TransactionManager {
         }
     }
 
+    @SuppressWarnings("FutureReturnValueIgnored") // removing an entry cannot fail
     private void track(Scope scope, int timeout) {
         Transaction transaction = new Transaction(scope);
         open.put(scope.xid(), transaction);
         Scopes.open(scope);
-        var unused = transaction
+        transaction
                 .ended
                 .completeOnTimeout(null, timeout + GRACE_MILLIS, TimeUnit.MILLISECONDS)
                 .thenRun(() -> {

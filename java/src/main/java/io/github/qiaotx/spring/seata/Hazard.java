@@ -29,10 +29,11 @@ public enum Hazard {
     }
 
     /** Logs a hazard, and tells the coordinator in the background. Further ones within a second are only counted. */
+    @SuppressWarnings("FutureReturnValueIgnored") // send logs its own failure
     public void report(String xid, String cause) {
         if (UNSENT.merge(this, 1, Integer::sum) == 1) {
             LOG.warn("Hazard {} in transaction {}: {}", kind, xid, cause);
-            var unused = SENDER.schedule(() -> send(xid, cause), 1, TimeUnit.SECONDS);
+            SENDER.schedule(() -> send(xid, cause), 1, TimeUnit.SECONDS);
         }
     }
 

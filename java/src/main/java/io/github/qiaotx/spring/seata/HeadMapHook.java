@@ -30,8 +30,11 @@ public final class HeadMapHook implements RpcHook {
     @Override
     public void doAfterResponse(String address, RpcMessage request, Object response) {}
 
+    /** A lock query is a subclass of the registration, and may have no XID. */
     private static void markBranch(RpcMessage request) {
-        if (request.getBody() instanceof BranchRegisterRequest branch && request.getHead(RequestKeys.HEAD) == null) {
+        if (request.getBody() instanceof BranchRegisterRequest branch
+                && branch.getTypeCode() == MessageType.TYPE_BRANCH_REGISTER
+                && request.getHead(RequestKeys.HEAD) == null) {
             request.putHead(RequestKeys.HEAD, RequestKeys.next(branch.getXid()));
         }
     }
