@@ -69,7 +69,7 @@ func readTree(tree fs.FS) (*tally, error) {
 // rules on purpose.
 func skipped(dir string) bool {
 	switch path.Base(dir) {
-	case ".git", ".cache", "bin", "testdata", "node_modules":
+	case ".git", ".cache", "bin", "testdata", "node_modules", "target":
 		return true
 	}
 	return false
