@@ -23,8 +23,9 @@ type result struct {
 	output []any
 }
 
-// unstableMembers hold measurements or opaque codes. Only their presence is compared.
-var unstableMembers = []string{"beginTimes", "bytes", "confirm", "millis", "next", "revision", "seconds"}
+// unstableMembers hold measurements, opaque codes, or the timeline of an open transaction, which trails it by up to
+// a second. Only their presence is compared.
+var unstableMembers = []string{"beginTimes", "bytes", "confirm", "millis", "next", "progress", "revision", "seconds"}
 
 // buildMembers describe a build, and depend on whether it was made in a clone.
 var buildMembers = []string{"commit", "modified", "version"}
