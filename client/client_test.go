@@ -1,7 +1,6 @@
 package client_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"log/slog"
@@ -20,6 +19,7 @@ import (
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/internal/testing/leaks"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -624,29 +624,12 @@ func TestConfigIsChecked(t *testing.T) {
 // TestALostNodeIsLoggedOnce: not at every attempt to reach it again.
 func TestALostNodeIsLoggedOnce(t *testing.T) {
 	tc := startTC(t)
-	var log syncBuffer
+	var log syncbuf.Buffer
 	open(t, client.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}, tc)
 	tc.stop()
-	require.Eventually(t, func() bool { return bytes.Contains(log.bytes(), []byte("not reached")) }, patience, time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), "not reached") }, patience, time.Millisecond)
 	tc.start()
-	require.Eventually(t, func() bool { return bytes.Count(log.bytes(), []byte("connected to")) == 2 }, patience, time.Millisecond)
-	assert.Equal(t, 1, bytes.Count(log.bytes(), []byte("not reached")))
-	assert.Equal(t, 1, bytes.Count(log.bytes(), []byte("connection to the coordinator lost")))
-}
-
-type syncBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *syncBuffer) bytes() []byte {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return bytes.Clone(b.buf.Bytes())
+	require.Eventually(t, func() bool { return strings.Count(log.String(), "connected to") == 2 }, patience, time.Millisecond)
+	assert.Equal(t, 1, strings.Count(log.String(), "not reached"))
+	assert.Equal(t, 1, strings.Count(log.String(), "connection to the coordinator lost"))
 }

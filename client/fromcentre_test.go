@@ -18,29 +18,14 @@ import (
 	"github.com/qiao-tx/qiao/client/centre"
 	"github.com/qiao-tx/qiao/client/naming"
 	"github.com/qiao-tx/qiao/client/naming/file"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/tm"
 )
 
-// pages is a log that a test reads while it is written.
-type pages struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (p *pages) Write(text []byte) (int, error) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.text.Write(text)
-}
-
-func (p *pages) await(t *testing.T, text string) {
+func awaitLog(t *testing.T, log *syncbuf.Buffer, text string) {
 	t.Helper()
-	require.Eventually(t, func() bool {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		return strings.Contains(p.text.String(), text)
-	}, patience, time.Millisecond, "%s", text)
+	require.Eventually(t, func() bool { return strings.Contains(log.String(), text) }, patience, time.Millisecond, "%s", text)
 }
 
 // document is a configuration centre that the test writes.
@@ -91,7 +76,7 @@ func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 	nodes := []string{"service.east.grouplist=" + east.address, "service.west.grouplist=" + west.address}
 	d := newDocument(t, append(nodes, "service.vgroupMapping.default_tx_group=east", "transport.rpcTmRequestTimeout=20000", "transport.rpcRmRequestTimeout=9000",
 		"client.tm.defaultGlobalTransactionTimeout=7000", "transport.compressor=gzip", "store.db.password=secret")...)
-	var log pages
+	var log syncbuf.Buffer
 	cfg, err := client.FromCentre(t.Context(), d, client.Config{ApplicationID: "order-service", RMTimeout: time.Second, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	require.NoError(t, err)
 	assert.Equal(t, 20*time.Second, cfg.TMTimeout)
@@ -102,23 +87,23 @@ func TestAClientFollowsAConfigurationCentre(t *testing.T) {
 
 	d.write(append(nodes, "service.vgroupMapping.default_tx_group=west", "client.tm.defaultGlobalTransactionTimeout=8000", "transport.compressor=zip")...)
 	awaitBegin(t, c, west, 8*time.Second)
-	log.await(t, "group=default_tx_group old=east new=west")
-	log.await(t, "key=client.tm.defaultGlobalTransactionTimeout old=7s new=8s")
-	log.await(t, `the next start of this program uses it" key=transport.compressor old=gzip new=zip`)
+	awaitLog(t, &log, "group=default_tx_group old=east new=west")
+	awaitLog(t, &log, "key=client.tm.defaultGlobalTransactionTimeout old=7s new=8s")
+	awaitLog(t, &log, `the next start of this program uses it" key=transport.compressor old=gzip new=zip`)
 
 	// Nothing of settings that make no sense is taken.
 	d.write(append(nodes, "service.vgroupMapping.default_tx_group=east", "client.tm.defaultGlobalTransactionTimeout=soon")...)
-	log.await(t, "stay in force")
-	log.await(t, "no number of milliseconds")
+	awaitLog(t, &log, "stay in force")
+	awaitLog(t, &log, "no number of milliseconds")
 	east.forget()
 	require.NoError(t, c.TM().Run(t.Context(), tm.Options{}, nothing))
 	assert.Empty(t, requests[*protocol.GlobalBegin](east))
 
 	// Neither are nodes that are none, nor a cluster without nodes.
 	d.write("service.vgroupMapping.default_tx_group=west", "service.west.grouplist=nonsense", "client.tm.defaultGlobalTransactionTimeout=9000")
-	log.await(t, "want host:port;host:port")
+	awaitLog(t, &log, "want host:port;host:port")
 	d.write(append(nodes, "service.vgroupMapping.default_tx_group=north", "client.tm.defaultGlobalTransactionTimeout=9000")...)
-	log.await(t, "service.north.grouplist is missing")
+	awaitLog(t, &log, "service.north.grouplist is missing")
 	awaitBegin(t, c, west, 8*time.Second)
 
 	// What was in force last is remembered, without what is no business of clients.
@@ -184,7 +169,7 @@ func TestTheCentreMapsTheGroupToAClusterOfTheRegistry(t *testing.T) {
 	east, west := startTC(t), startTC(t)
 	registry := &clusters{nodes: map[string]string{"east": east.address, "west": west.address}}
 	d := newDocument(t, "service.vgroupMapping.shop=east")
-	var log pages
+	var log syncbuf.Buffer
 	cfg, err := client.FromCentre(t.Context(), d, client.Config{
 		ApplicationID: "order-service", Group: "shop", Resolver: registry, Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
@@ -197,7 +182,7 @@ func TestTheCentreMapsTheGroupToAClusterOfTheRegistry(t *testing.T) {
 
 	// Nothing is taken together with a name that cannot be a cluster's.
 	d.write("service.vgroupMapping.shop=the east", "client.tm.defaultGlobalTransactionTimeout=9000")
-	log.await(t, "stay in force")
+	awaitLog(t, &log, "stay in force")
 	awaitBegin(t, c, west, tm.DefaultTimeout)
 	assert.Equal(t, []string{"west"}, registry.used())
 	require.NoError(t, c.Close(t.Context()))

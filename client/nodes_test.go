@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testing/syncbuf"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -162,14 +163,14 @@ func TestANodeOffTheListFinishesItsOwn(t *testing.T) {
 func TestANodeOffTheListIsNotConnectedAgain(t *testing.T) {
 	leaving, staying := startTC(t), startTC(t)
 	nodes := newWatched(leaving, staying)
-	var log pages
+	var log syncbuf.Buffer
 	c := open(t, client.Config{Resolver: nodes, ResolveEvery: time.Hour, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	awaitInUse(t, c, leaving, staying)
 	nodes.change(nil, staying.address)
 	awaitLeft(t, c, leaving)
 	leaving.forget()
 	leaving.hangUp()
-	log.await(t, "after it left the list")
+	awaitLog(t, &log, "after it left the list")
 
 	staying.stop()
 	require.Eventually(t, func() bool {
