@@ -74,10 +74,10 @@ public final class Incoming {
         };
     }
 
-    /** Returns the receipt for a reply that begins while the handler runs, if the caller takes one. */
-    public Optional<String> provisionalReceipt() {
+    /** Returns the receipt for a reply that begins while the scope is open, if the caller takes one. */
+    public Optional<String> provisionalReceipt(boolean returned) {
         return scope.takesReceipts()
-                ? Optional.of(scope.provisionalReceipt().encode(Receipt.REPLY_ROOM))
+                ? Optional.of(scope.provisionalReceipt(returned).encode(Receipt.REPLY_ROOM))
                 : Optional.empty();
     }
 

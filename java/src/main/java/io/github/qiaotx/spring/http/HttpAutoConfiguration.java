@@ -52,4 +52,13 @@ public class HttpAutoConfiguration {
             return registration;
         }
     }
+
+    @Configuration(proxyBeanMethods = false)
+    @ConditionalOnClass(name = "org.springframework.web.servlet.DispatcherServlet")
+    static class Mvc {
+        @Bean
+        ReturnedBodies qiaoReturnedBodies() {
+            return new ReturnedBodies();
+        }
+    }
 }

@@ -33,7 +33,7 @@ final class ReceiptFilter extends OncePerRequestFilter {
         List<Call> calls = Incoming.calls(request.getHeader(Call.HEADER));
         String xid = request.getHeader(RootContext.KEY_XID);
         if (xid != null && !xid.isBlank()) {
-            serve(request, new Reply(response, Incoming.begin(xid, calls)), chain);
+            serve(request, new Reply(request, response, Incoming.begin(xid, calls)), chain);
             return;
         }
         try {
@@ -66,17 +66,20 @@ final class ReceiptFilter extends OncePerRequestFilter {
 
     /** Sets a provisional receipt before anything that can send the headers, and the final one if nothing has. */
     private static final class Reply extends HttpServletResponseWrapper implements AsyncListener {
+        private final HttpServletRequest request;
         private final Incoming incoming;
         private volatile boolean failed;
 
-        Reply(HttpServletResponse response, Incoming incoming) {
+        Reply(HttpServletRequest request, HttpServletResponse response, Incoming incoming) {
             super(response);
+            this.request = request;
             this.incoming = incoming;
         }
 
         private void mayBegin() {
             if (!isCommitted()) {
-                incoming.provisionalReceipt().ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
+                incoming.provisionalReceipt(ReturnedBodies.hasOne(request))
+                        .ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
             }
         }
 

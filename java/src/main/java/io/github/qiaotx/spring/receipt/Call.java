@@ -47,6 +47,11 @@ public record Call(String xid, Map<String, String> parameters) {
         return "1".equals(parameters.get("checked"));
     }
 
+    /** Returns whether the transaction repeats one that was rolled back. */
+    boolean retry() {
+        return "1".equals(parameters.get("retry"));
+    }
+
     /** Returns the number by which a receipt names the transaction. */
     String transaction() {
         return xid.substring(xid.lastIndexOf(':') + 1);
@@ -69,7 +74,7 @@ public record Call(String xid, Map<String, String> parameters) {
         if (checked()) {
             text.append(";checked=1");
         }
-        if ("1".equals(parameters.get("retry"))) {
+        if (retry()) {
             text.append(";retry=1");
         }
         return text.toString();

@@ -74,6 +74,12 @@ public final class Receipt {
         foldedSum += other.foldedSum;
     }
 
+    boolean provesNoWork() {
+        return unverified.isEmpty()
+                && foldedCount == 0
+                && branchesByScope.values().stream().allMatch(branches -> branches == 0);
+    }
+
     /** Encodes the receipt. Scopes beyond the room are folded, and paths left out, which can hide no mismatch. */
     public String encode(int room) {
         StringBuilder text = new StringBuilder(transaction);

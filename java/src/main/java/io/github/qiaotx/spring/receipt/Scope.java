@@ -36,6 +36,7 @@ public final class Scope {
     private String prefix;
 
     private boolean marked;
+    private boolean replyHasBegun;
 
     Scope(Call served, boolean initiator, long id) {
         this.served = served;
@@ -115,9 +116,15 @@ public final class Scope {
         return receipt;
     }
 
-    /** Returns the receipt for a reply that begins while its handler runs. It leaves later calls unverified. */
-    public synchronized Receipt provisionalReceipt() {
-        if (excused.isEmpty()) {
+    /**
+     * Returns the receipt for a reply that begins while the scope is open. It leaves later calls unverified, unless that
+     * would hide a stored reply from a retry.
+     *
+     * @param returned whether the application's method has returned, so that only filters and the like still run
+     */
+    public synchronized Receipt provisionalReceipt(boolean returned) {
+        replyHasBegun = true;
+        if (excused.isEmpty() && !(returned && mayBeStoredReply())) {
             prefix = extend(prefix, "0" + base36(id >>> 40)); // no call's number begins with 0
             excused.add(prefix);
             calls.stream().filter(OutgoingCall::unanswered).forEach(call -> excused.add(call.path()));
@@ -129,12 +136,16 @@ public final class Scope {
         return receipt;
     }
 
+    private boolean mayBeStoredReply() {
+        return served.retry() && receipt().provesNoWork() && calls.stream().noneMatch(OutgoingCall::unanswered);
+    }
+
     /**
      * Returns the claims that correct a provisional receipt once the handler has ended: for each request key, the
      * receipt of what still counts. Only a checked transaction pays requests for the outcomes of later calls.
      */
     public synchronized Map<String, String> revocations(boolean failed) {
-        if (failed && !excused.isEmpty()) {
+        if (failed && replyHasBegun) {
             return Map.of(base36(id) + ":" + served.path(), "0");
         }
         Map<String, String> claims = new LinkedHashMap<>();

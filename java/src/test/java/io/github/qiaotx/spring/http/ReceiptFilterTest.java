@@ -2,15 +2,22 @@ package io.github.qiaotx.spring.http;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatIllegalStateException;
+import static org.springframework.test.web.servlet.request.MockMvcRequestBuilders.post;
+import static org.springframework.test.web.servlet.setup.MockMvcBuilders.standaloneSetup;
 
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.receipt.Scopes;
+import jakarta.servlet.Filter;
 import jakarta.servlet.FilterChain;
+import jakarta.servlet.http.HttpServletRequest;
+import jakarta.servlet.http.HttpServletResponse;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.junit.jupiter.api.Test;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
+import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RestController;
 
 class ReceiptFilterTest {
     private static final String XID = "h:8091:42";
@@ -42,6 +49,29 @@ class ReceiptFilterTest {
             assertThat(response.getContentAsString()).isEqualTo("first");
             assertThat(response.getHeader(Receipt.HEADER)).matches("42 \\?1\\.0\\w+\\. \\w+:0");
         });
+    }
+
+    @RestController
+    static class Idempotent {
+        @PostMapping("/take")
+        String take() {
+            return "the stored reply";
+        }
+    }
+
+    @Test
+    void aControllersReplyShowsARetryThatItHasDoneNoWork() throws Exception {
+        Filter filter = (in, out, chain) ->
+                new ReceiptFilter().doFilterInternal((HttpServletRequest) in, (HttpServletResponse) out, chain);
+        MockHttpServletResponse reply = standaloneSetup(new Idempotent())
+                .setControllerAdvice(new ReturnedBodies())
+                .addFilter(filter)
+                .build()
+                .perform(post("/take").header("TX_XID", XID).header(Call.HEADER, XID + ";path=1.;retry=1"))
+                .andReturn()
+                .getResponse();
+        assertThat(reply.isCommitted()).isTrue();
+        assertThat(reply.getHeader(Receipt.HEADER)).matches("42 \\w+:0");
     }
 
     @Test

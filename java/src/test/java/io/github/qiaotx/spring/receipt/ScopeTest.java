@@ -69,13 +69,37 @@ class ScopeTest {
         Scope scope = handler(";path=2.;checked=1");
         assertThat(scope.revocations(true)).as("no receipt has left").isEmpty();
         OutgoingCall running = scope.call("");
-        assertThat(scope.provisionalReceipt().encode(Receipt.REPLY_ROOM)).isEqualTo("42 ?2.00. ?2.100. zz:0");
+        assertThat(scope.provisionalReceipt(false).encode(Receipt.REPLY_ROOM)).isEqualTo("42 ?2.00. ?2.100. zz:0");
         running.failed();
         OutgoingCall later = scope.call("");
         assertThat(later.path()).isEqualTo("2.00.101.");
         later.succeeded(List.of("42 a:1"));
         assertThat(scope.revocations(false)).isEqualTo(Map.of("0:2.00.", "42 a:1", "0:2.100.", "42"));
         assertThat(scope.revocations(true)).isEqualTo(Map.of("zz:2.", "0"));
+    }
+
+    @Test
+    void aRetrySeesThatAMethodHasReturnedWithoutWork() {
+        Scope scope = handler(";path=2.;retry=1");
+        scope.call("a read").succeeded(List.of("42"));
+        assertThat(scope.provisionalReceipt(true).encode(Receipt.REPLY_ROOM)).isEqualTo("42 zz:0");
+        assertThat(scope.revocations(true)).isEqualTo(Map.of("zz:2.", "0"));
+    }
+
+    @Test
+    void anyOtherScopeMayStillCall() {
+        Scope wrote = handler(";path=2.;retry=1");
+        wrote.confirm(wrote.mark());
+        Scope called = handler(";path=2.;retry=1");
+        called.call("").succeeded(List.of("42 a:1"));
+        Scope calling = handler(";path=2.;retry=1");
+        calling.call("");
+        for (Scope scope : List.of(handler(";path=2."), wrote, called, calling)) {
+            assertThat(scope.provisionalReceipt(true).encode(Receipt.REPLY_ROOM))
+                    .startsWith("42 ?2.00. ");
+        }
+        Scope streams = handler(";path=2.;retry=1");
+        assertThat(streams.provisionalReceipt(false).encode(Receipt.REPLY_ROOM)).startsWith("42 ?2.00. ");
     }
 
     @Test

@@ -1,0 +1,40 @@
+package io.github.qiaotx.spring.http;
+
+import jakarta.servlet.ServletRequest;
+import org.springframework.core.MethodParameter;
+import org.springframework.http.MediaType;
+import org.springframework.http.converter.HttpMessageConverter;
+import org.springframework.http.server.ServerHttpRequest;
+import org.springframework.http.server.ServerHttpResponse;
+import org.springframework.http.server.ServletServerHttpRequest;
+import org.springframework.web.bind.annotation.ControllerAdvice;
+import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyAdvice;
+
+/** Notes that a controller has returned its body. Spring flushes that, so to a filter it looks like a stream. */
+@ControllerAdvice
+final class ReturnedBodies implements ResponseBodyAdvice<Object> {
+    private static final String ATTRIBUTE = ReturnedBodies.class.getName();
+
+    static boolean hasOne(ServletRequest request) {
+        return request.getAttribute(ATTRIBUTE) != null;
+    }
+
+    @Override
+    public boolean supports(MethodParameter returnType, Class<? extends HttpMessageConverter<?>> converter) {
+        return true;
+    }
+
+    @Override
+    public Object beforeBodyWrite(
+            Object body,
+            MethodParameter returnType,
+            MediaType contentType,
+            Class<? extends HttpMessageConverter<?>> converter,
+            ServerHttpRequest request,
+            ServerHttpResponse response) {
+        if (request instanceof ServletServerHttpRequest servlet) {
+            servlet.getServletRequest().setAttribute(ATTRIBUTE, true);
+        }
+        return body;
+    }
+}
