@@ -212,6 +212,9 @@ func (d *databases) left(ctx context.Context) (leftovers, error) {
 	left := leftovers{}
 	for name, db := range d.of {
 		count := map[string]string{undoRecords: countUndo, "open tries": "SELECT COUNT(*) FROM tcc_fence_log WHERE status = 1"}
+		if slices.Contains(d.leaveUndo, name) {
+			delete(count, undoRecords)
+		}
 		if name == "order" {
 			count["sagas that run"] = "SELECT COUNT(*) FROM seata_state_machine_inst WHERE is_running = 1"
 		} else {

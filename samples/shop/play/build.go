@@ -18,6 +18,8 @@ type Programs struct {
 	Coordinator []string
 	// Go, GoOverDubbo and Java run a service.
 	Go, GoOverDubbo, Java []string
+	// Spring, if set, runs the order and the stock service of a Crowd: see BuildSpring.
+	Spring []string
 	// OverHTTP run some services instead, by their names: see BuildPolyglot.
 	OverHTTP map[string][]string
 	// StartTimeout is how long a service may take to get ready. Zero: three minutes.
@@ -60,30 +62,44 @@ func findRoot(ctx context.Context) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// buildJava has Maven compile the services and fetch their libraries.
+// buildJava returns the command of the services on Seata's plain client.
 func buildJava(ctx context.Context, root string) ([]string, error) {
+	classpath, err := compile(ctx, root, "java")
+	if err != nil {
+		return nil, err
+	}
+	return javaCommand(classpath, "shop.Main"), nil
+}
+
+func javaCommand(classpath, main string) []string {
+	return []string{
+		"java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+		"-Dtransport.enableTmClientChannelCheckFailFast=false", // one that is slow to connect does so with its first transaction
+		"-cp", classpath, main,
+	}
+}
+
+// compile has Maven compile a project of the shop and fetch its libraries, and returns its class path.
+func compile(ctx context.Context, root, project string) (string, error) {
 	for _, tool := range []string{"java", "javac", "mvn"} {
 		if _, err := exec.LookPath(tool); err != nil {
-			return nil, fmt.Errorf("services in Java need a JDK (17 or later) and Maven: %w (apt-get install openjdk-17-jdk-headless maven)", err)
+			return "", fmt.Errorf("services in Java need a JDK (17 or later) and Maven: %w (apt-get install openjdk-17-jdk-headless maven)", err)
 		}
 	}
-	built := filepath.Join(root, ".cache", "samples-shop-java") // as the pom.xml says
+	built := filepath.Join(root, ".cache", "samples-shop-"+project) // as the pom.xml says
 	list := filepath.Join(built, "classpath")
-	if sources := filepath.Join(root, "samples", "shop", "java"); !upToDate(list, sources) {
+	shop := filepath.Join(root, "samples", "shop")
+	sources := filepath.Join(shop, project)
+	if !upToDate(list, sources) || !upToDate(list, filepath.Join(shop, "java")) { // which has the business code of all
 		if err := run(ctx, sources, "mvn", "-q", "-B", "compile", "dependency:build-classpath", "-Dmdep.outputFile="+list); err != nil {
-			return nil, err
+			return "", err
 		}
 	}
 	libraries, err := os.ReadFile(list)
 	if err != nil {
-		return nil, err
+		return "", err
 	}
-	classpath := filepath.Join(built, "classes") + ":" + string(libraries)
-	return []string{
-		"java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
-		"-Dtransport.enableTmClientChannelCheckFailFast=false", // one that is slow to connect does so with its first transaction
-		"-cp", classpath, "shop.Main",
-	}, nil
+	return filepath.Join(built, "classes") + ":" + string(libraries), nil
 }
 
 // upToDate reports whether Maven, which takes seconds, has nothing to do: it wrote the list of libraries after the

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/child"
 	"github.com/qiao-tx/qiao/internal/sleep"
 	"github.com/qiao-tx/qiao/samples/shop/service"
 )
@@ -31,6 +32,8 @@ type Crowd struct {
 	Coordinators []string
 	// Pause is how long a customer thinks between two orders.
 	Pause time.Duration
+	// FailurePause is how long a customer thinks after a failure. Zero: 300 ms.
+	FailurePause time.Duration
 	// Opened, if set, is called when the customers begin to order.
 	Opened func()
 	// Until, when it is closed, ends the ordering before all orders are placed.
@@ -42,7 +45,7 @@ type Crowd struct {
 	// Inspect, if set, is called before the crowd's own coordinator is killed, and at the end. It gets that
 	// coordinator's address, and the directory with the logs of all processes.
 	Inspect func(coordinator, dir string)
-	// Programs run the coordinator and the services in Go.
+	// Programs run the coordinator and the services.
 	Programs Programs
 	// Out receives progress and result.
 	Out io.Writer
@@ -69,9 +72,13 @@ func RunCrowd(ctx context.Context, cfg Crowd) (err error) {
 	}
 	c.say("making four databases, starting four services and, if there is none, a coordinator")
 	first := marketOf(cfg.Orders)
-	c.shop, err = openShop(ctx, Config{
+	wanted := Config{
 		RPC: "http", Mode: cmp.Or(cfg.Mode, service.AT), MySQL: cfg.MySQL, Programs: cfg.Programs, coordinators: cfg.Coordinators, via: cfg.Via,
-	}, first, nil)
+	}
+	if cfg.Programs.Spring != nil {
+		wanted.RPC, wanted.Java, wanted.Host = "dubbo", inSpring, child.IsolatedAddress
+	}
+	c.shop, err = openShop(ctx, wanted, first, nil)
 	if err != nil {
 		return err
 	}
@@ -165,7 +172,7 @@ func (c *crowd) order(ctx context.Context) {
 		c.total++
 		c.mu.Unlock()
 		if answer == failed || answer == unknown {
-			_ = sleep.For(ctx, failurePause) // the loop looks at ctx
+			_ = sleep.For(ctx, cmp.Or(c.cfg.FailurePause, failurePause)) // the loop looks at ctx
 		}
 		if c.cfg.Pause > 0 {
 			_ = sleep.For(ctx, c.cfg.Pause)

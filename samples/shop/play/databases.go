@@ -29,6 +29,9 @@ type databases struct {
 	forGo, forJava map[string]string
 	server         *sql.DB  // nil for files
 	made           []string // on the server
+	// leaveUndo are services whose undo records are not counted. Under load Seata's client leaves some of committed
+	// branches, harmlessly: it forgets a batch when it is killed, or when the deletion meets a deadlock.
+	leaveUndo []string
 }
 
 // openDatabases makes them, as files in dir or on the server of a DSN, with all

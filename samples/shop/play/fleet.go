@@ -77,6 +77,8 @@ func startFleet(ctx context.Context, cfg Config, dir string, d *databases, w *wa
 		p := &child.Process{Name: name, Address: at[name], Log: filepath.Join(dir, name+".log"), StartTimeout: cfg.Programs.StartTimeout}
 		if command := cfg.Programs.OverHTTP[name]; command != nil {
 			setOverHTTP(p, command, dir, through[name])
+		} else if cfg.Programs.Spring != nil && cfg.language(name) == "java" {
+			setSpring(p, cfg.Programs.Spring, through[name], d.forJava[name], at)
 		} else {
 			p.Command = serviceCommand(cfg, name, through[name], d, at)
 		}

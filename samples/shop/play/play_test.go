@@ -121,34 +121,43 @@ func TestGoAndJavaInOneTransaction(t *testing.T) {
 // programsVariable hands what was built over to the namespace.
 const programsVariable = "QIAO_TEST_SHOP_PROGRAMS"
 
-// Dubbo in Java does not listen on loopback addresses: the test runs a second time
-// in a network of its own. TestTutorial has the other direction, from Go to Java.
-func TestGoAndJavaOverDubbo(t *testing.T) {
+// isolated builds programs, and runs the test a second time in a network of its own, where it calls run with them.
+// Dubbo in Java does not listen on loopback addresses.
+func isolated[P any](t *testing.T, build func() (P, error), run func(P)) {
 	testenv.Integration(t)
-	var programs play.Programs
 	if built := os.Getenv(programsVariable); built != "" {
+		var programs P
 		require.NoError(t, json.Unmarshal([]byte(built), &programs))
-		runAll(t, programs, chosen([]mix{{"dubbo", service.TCC, "order", true}},
-			mix{"triple", service.AT, "stock", false}, mix{"triple", service.AT, "points", false}, mix{"triple", service.AT, "order", false}, mix{"triple", service.TCC, "stock", true},
-			mix{"dubbo", service.XA, "order", false}, mix{"triple", service.XA, "stock", false},
-		))
+		run(programs)
 		return
 	}
 	testenv.NeedJava(t)
-	programs, err := allPrograms()
+	programs, err := build()
 	require.NoError(t, err)
 	built, err := json.Marshal(programs)
 	require.NoError(t, err)
 	var out bytes.Buffer
-	again := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.count=1", "-test.run=^"+t.Name()+"$", fmt.Sprint("-every=", *every))
+	again := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.count=1", "-test.run=^"+t.Name()+"$",
+		fmt.Sprint("-every=", *every), fmt.Sprint("-orders=", *springOrders))
 	again.Env = append(testenv.WithoutServers(os.Environ()), programsVariable+"="+string(built))
 	again.Stdout, again.Stderr = &out, &out
 	err = child.Isolated(again)
 	if errors.Is(err, child.ErrNotIsolated) {
 		testenv.Missing(t, "a network namespace", err.Error())
 	}
-	require.NoError(t, err, "%s", &out)
-	require.Contains(t, out.String(), "--- PASS: "+t.Name(), "%s", &out)
+	t.Log(&out)
+	require.NoError(t, err)
+	require.Contains(t, out.String(), "--- PASS: "+t.Name())
+}
+
+// TestTutorial has the other direction, from Go to Java.
+func TestGoAndJavaOverDubbo(t *testing.T) {
+	isolated(t, allPrograms, func(programs play.Programs) {
+		runAll(t, programs, chosen([]mix{{"dubbo", service.TCC, "order", true}},
+			mix{"triple", service.AT, "stock", false}, mix{"triple", service.AT, "points", false}, mix{"triple", service.AT, "order", false}, mix{"triple", service.TCC, "stock", true},
+			mix{"dubbo", service.XA, "order", false}, mix{"triple", service.XA, "stock", false},
+		))
+	})
 }
 
 func TestGoAlone(t *testing.T) {

@@ -57,6 +57,9 @@ func openShop(ctx context.Context, cfg Config, first goods, w *watch) (s *shop, 
 	if s.databases, err = openDatabases(ctx, s.dir, cfg.MySQL); err != nil {
 		return s, err
 	}
+	if cfg.Programs.Spring != nil {
+		s.databases.leaveUndo = inSpring
+	}
 	if err := s.databases.seed(ctx, first); err != nil {
 		return s, err
 	}
@@ -95,6 +98,7 @@ func (s *shop) post(ctx context.Context, customer *http.Client, o service.Order)
 	if err != nil {
 		return "", "", err
 	}
+	req.Header.Set("Content-Type", "application/json")
 	resp, err := customer.Do(req)
 	if err != nil {
 		return "", "", err

@@ -30,6 +30,7 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	flags.StringVar(&cfg.Peers.Account, "account", "", "the account service's host:port")
 	flags.StringVar(&cfg.Peers.Points, "points", "", "the points service's host:port")
 	flags.BoolVar(&cfg.Unchecked, "unchecked", false, "begin unchecked transactions, as Seata's coordinator requires")
+	slowEvery := flags.Uint64("slow-every", 0, "delay every Nth reply by 3 s, at most once in a transaction")
 	standalone := flags.Bool("standalone", false, "do not end with the standard input")
 	if err := flags.Parse(args); err != nil {
 		return fmt.Errorf("%w: %w", ErrUsage, err)
@@ -37,6 +38,9 @@ func Main(ctx context.Context, args []string, in io.Reader, transports map[strin
 	transport, ok := transports[*rpc]
 	if !ok {
 		return fmt.Errorf("%w: no --rpc %q here: want one of %v", ErrUsage, *rpc, slices.Sorted(maps.Keys(transports)))
+	}
+	if *slowEvery > 0 {
+		transport = &slowTransport{Transport: transport, every: *slowEvery}
 	}
 	var err error
 	if cfg.Mode, err = ParseMode(*mode); err != nil {

@@ -42,12 +42,12 @@ public final class Dubbo implements Transport {
             return publish(StockService.class, new StockService() {
                 @Override
                 public String take(long order, String item, long quantity) {
-                    return answer(() -> stock.take(order, item, quantity));
+                    return Refused.answer(() -> stock.take(order, item, quantity));
                 }
 
                 @Override
                 public String putBack(long order, String item, long quantity) {
-                    return answer(() -> stock.putBack(order, item, quantity));
+                    return Refused.answer(() -> stock.putBack(order, item, quantity));
                 }
             });
         }
@@ -55,12 +55,12 @@ public final class Dubbo implements Transport {
             return publish(AccountService.class, new AccountService() {
                 @Override
                 public String debit(long order, String customer, long amount) {
-                    return answer(() -> account.debit(order, customer, amount));
+                    return Refused.answer(() -> account.debit(order, customer, amount));
                 }
 
                 @Override
                 public String refund(long order, String customer, long amount) {
-                    return answer(() -> account.refund(order, customer, amount));
+                    return Refused.answer(() -> account.refund(order, customer, amount));
                 }
             });
         }
@@ -68,12 +68,12 @@ public final class Dubbo implements Transport {
         return publish(PointsService.class, new PointsService() {
             @Override
             public String award(long order, String customer, long n) {
-                return answer(() -> points.award(order, customer, n));
+                return Refused.answer(() -> points.award(order, customer, n));
             }
 
             @Override
             public String revoke(long order, String customer, long n) {
-                return answer(() -> points.revoke(order, customer, n));
+                return Refused.answer(() -> points.revoke(order, customer, n));
             }
         });
     }
@@ -85,35 +85,22 @@ public final class Dubbo implements Transport {
         return config;
     }
 
-    private static String answer(Runnable work) {
-        try {
-            work.run();
-            return "";
-        } catch (RuntimeException e) {
-            Refused refused = Refused.in(e);
-            if (refused == null) {
-                throw e;
-            }
-            return refused.getMessage();
-        }
-    }
-
     @Override
     public Stock stock(String address) {
         StockService service = refer(address, StockService.class);
-        return (order, item, quantity) -> check(service.take(order, item, quantity));
+        return (order, item, quantity) -> Refused.check(service.take(order, item, quantity));
     }
 
     @Override
     public Account account(String address) {
         AccountService service = refer(address, AccountService.class);
-        return (order, customer, amount) -> check(service.debit(order, customer, amount));
+        return (order, customer, amount) -> Refused.check(service.debit(order, customer, amount));
     }
 
     @Override
     public Points points(String address) {
         PointsService service = refer(address, PointsService.class);
-        return (order, customer, points) -> check(service.award(order, customer, points));
+        return (order, customer, points) -> Refused.check(service.award(order, customer, points));
     }
 
     private <T> T refer(String address, Class<T> type) {
@@ -125,11 +112,5 @@ public final class Dubbo implements Transport {
         config.setCheck(false); // the others may start later
         config.setParameters(Map.of("heartbeat", "1000")); // ms; one that starts again is found again as soon
         return config.get();
-    }
-
-    private static void check(String refusal) {
-        if (!refusal.isEmpty()) {
-            throw new Refused(refusal);
-        }
     }
 }

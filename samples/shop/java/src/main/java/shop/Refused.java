@@ -19,4 +19,25 @@ public final class Refused extends RuntimeException {
         }
         return null;
     }
+
+    /** Does the work, and returns what travels over Dubbo: nothing, or the reason of a refusal. */
+    static String answer(Runnable work) {
+        try {
+            work.run();
+            return "";
+        } catch (RuntimeException e) {
+            Refused refused = in(e);
+            if (refused == null) {
+                throw e;
+            }
+            return refused.getMessage();
+        }
+    }
+
+    /** Throws the refusal that an answer names, if any. */
+    static void check(String answer) {
+        if (!answer.isEmpty()) {
+            throw new Refused(answer);
+        }
+    }
 }
