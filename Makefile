@@ -127,10 +127,11 @@ schedules: ## AT against plain transactions, for each pair of statements in ever
 calltrees: ## generated trees of calls through real frameworks and nginx, with and without faults; TREES=500 SEED=42 shortens and repeats
 	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED)
 
-starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
+starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
 	go test -count=1 -v -timeout 1h ./test/starter -long
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
+	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000
 
 kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
