@@ -124,8 +124,8 @@ concurrent: ## concurrent transactions as plain SQL and under AT, at both isolat
 schedules: ## AT against plain transactions, for each pair of statements in every order (up to 50 minutes); SCHEDULES='-sample 100 -seed 42' runs a part
 	go test -count=1 -v -timeout 3h ./test/schedules -parallel 3 -sample 0 $(SCHEDULES)
 
-calltrees: ## generated trees of calls through real frameworks and nginx, with and without faults; TREES=500 SEED=42 shortens and repeats
-	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED)
+calltrees: ## generated trees of calls through real frameworks, nginx and Java, with and without faults; TREES=500 SEED=42 shortens and repeats
+	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED) -control
 
 starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks

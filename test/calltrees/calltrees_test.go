@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -25,7 +26,7 @@ import (
 )
 
 var (
-	trees = flag.Int("trees", 500, "how many trees have faults; a third as many have none")
+	trees = flag.Int("trees", 500, "how many trees have faults; a third as many have none, and Java takes part in a quarter as many")
 	seed  = flag.Uint64("seed", 1, "the seed of the trees")
 )
 
@@ -34,31 +35,42 @@ const concurrency = 8
 
 func TestCallTrees(t *testing.T) {
 	testenv.Integration(t)
-	s := startSystem(t)
+	s := startSystem(t, "127.0.0.1", fmt.Sprint("trees.Node", rand.Uint32())) // dubbo-go keeps the interfaces of an earlier run
+	testTrees(t, s, startBackend(t), *trees)
+}
+
+// testTrees places count trees with faults, and a third as many without.
+func testTrees(t *testing.T, s *system, b backend, count int) {
 	t.Run("without faults", func(t *testing.T) {
-		app := openApplication(t, s)
-		app.placeAll(t, "sound", *trees/3, 0, func(o *order, err error) {
+		app := openApplication(t, s, b)
+		app.placeAll(t, "sound", count/3, 0, func(o *order, err, books error) {
+			o.assertBooks(t, err, books)
 			assert.NoError(t, err, "a correct program was refused:\n%s", o.nodes[0])
 			assert.Len(t, o.xids, 1, "a correct program was run again:\n%s", o.nodes[0])
 		})
 		require.NoError(t, app.client.Close(t.Context())) // it delivers the reports
-		overview, err := (&operator.Client{Server: app.coordinator}).Overview(t.Context())
+		overview, err := (&operator.Client{Server: b.coordinator}).Overview(t.Context())
 		require.NoError(t, err)
 		assert.Empty(t, overview.Hazards)
 		assert.Empty(t, app.log.String())
 	})
 	t.Run("with faults", func(t *testing.T) {
 		commits, rollbacks := map[fault]int{}, map[fault]int{}
-		openApplication(t, s).placeAll(t, "faulty", *trees, 2, func(o *order, err error) {
+		openApplication(t, s, b).placeAll(t, "faulty", count, 2, func(o *order, err, books error) {
+			o.assertBooks(t, err, books)
 			for _, n := range o.nodes {
-				if n.fired.Load() && err == nil {
+				struck := n.fired.Load() || n.hurried.Load()
+				if struck && err == nil {
 					commits[n.fault]++
-				} else if n.fired.Load() {
+				} else if struck {
 					rollbacks[n.fault]++
 				}
 			}
 		})
 		for _, f := range faults {
+			if !slices.ContainsFunc(s.routes, func(r *route) bool { return r.canHave(f) }) {
+				continue
+			}
 			t.Logf("%5d committed and %5d did not after a handler of which this is true: %s", commits[f], rollbacks[f], f)
 			assert.Positive(t, commits[f]+rollbacks[f], "no tree had the fault: %s", f)
 		}
@@ -66,26 +78,13 @@ func TestCallTrees(t *testing.T) {
 	})
 }
 
-// application is all services of a system. They share a client and a database.
-type application struct {
-	system      *system
-	coordinator string
-	client      *client.Client
-	db          *sql.DB
-	breaker     *gobreaker.CircuitBreaker[string]
-	log         syncbuf.Buffer
-}
+// backend is the coordinator and the database of all services.
+type backend struct{ coordinator, dsn string }
 
-func openApplication(t *testing.T, s *system) *application {
+func startBackend(t *testing.T) backend {
 	coordinator, err := servertest.NewServer()
 	require.NoError(t, err)
 	t.Cleanup(func() { assert.NoError(t, coordinator.Close()) })
-	app := &application{system: s, coordinator: coordinator.Address, breaker: newBreaker()}
-	logger := slog.New(slog.NewTextHandler(&app.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	app.client, err = client.Open(t.Context(), client.Config{Addresses: []string{app.coordinator}, ApplicationID: "trees", Preset: 1, Logger: logger})
-	require.NoError(t, err)
-	t.Cleanup(func() { assert.NoError(t, app.client.Close(context.Background())) })
-
 	dsn := testenv.MariaDB(t)
 	plain, err := sql.Open("mysql", dsn)
 	require.NoError(t, err)
@@ -93,7 +92,26 @@ func openApplication(t *testing.T, s *system) *application {
 	_, err = plain.Exec("CREATE TABLE work (run VARCHAR(64) PRIMARY KEY, tree VARCHAR(64) NOT NULL, KEY (tree))")
 	require.NoError(t, err)
 	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.MySQL))
-	app.db, err = datasource.Open(t.Context(), app.client.RM(), datasource.Config{Driver: "mysql", DSN: dsn, Log: logger})
+	return backend{coordinator.Address, dsn}
+}
+
+// application is all Go services of a system. They share a client.
+type application struct {
+	system  *system
+	client  *client.Client
+	db      *sql.DB
+	breaker *gobreaker.CircuitBreaker[string]
+	log     syncbuf.Buffer
+}
+
+func openApplication(t *testing.T, s *system, b backend) *application {
+	app := &application{system: s, breaker: newBreaker()}
+	logger := slog.New(slog.NewTextHandler(&app.log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+	var err error
+	app.client, err = client.Open(t.Context(), client.Config{Addresses: []string{b.coordinator}, ApplicationID: "trees", Preset: 1, Logger: logger})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, app.client.Close(context.Background())) })
+	app.db, err = datasource.Open(t.Context(), app.client.RM(), datasource.Config{Driver: "mysql", DSN: b.dsn, Log: logger})
 	require.NoError(t, err)
 	app.db.SetMaxIdleConns(2 * concurrency)
 	t.Cleanup(func() { assert.NoError(t, app.db.Close()) })
@@ -101,7 +119,7 @@ func openApplication(t *testing.T, s *system) *application {
 }
 
 // placeAll runs trees with up to maxFaults each, and checks their books. It then calls placed, for one at a time.
-func (app *application) placeAll(t *testing.T, name string, count, maxFaults int, placed func(*order, error)) {
+func (app *application) placeAll(t *testing.T, name string, count, maxFaults int, placed func(o *order, outcome, books error)) {
 	var (
 		mu    sync.Mutex
 		group errgroup.Group
@@ -110,15 +128,13 @@ func (app *application) placeAll(t *testing.T, name string, count, maxFaults int
 	for i := range count {
 		r := rand.New(rand.NewPCG(*seed, uint64(i)))
 		faultCount := min(maxFaults, 1+i%2)
-		o := app.newOrder(generate(r, fmt.Sprint(name, i), app.system.routes, faultCount))
+		o := app.newOrder(generate(r, fmt.Sprint(name, i), app.system, faultCount))
 		group.Go(func() error {
 			last, err := o.place(t.Context())
-			if wrong := o.checkBooks(t.Context(), last, err); wrong != nil {
-				t.Errorf("%v\nRun returned %v after %d attempts at this tree of -seed %d:\n%s", wrong, err, len(o.xids), *seed, o.nodes[0])
-			}
+			books := o.checkBooks(t.Context(), last, err)
 			mu.Lock()
 			defer mu.Unlock()
-			placed(o, err)
+			placed(o, err, books)
 			return nil
 		})
 	}
@@ -133,7 +149,18 @@ func (app *application) newOrder(nodes []*node) *order {
 	return o
 }
 
-// checkBooks compares the database with what the application has seen. outcome is the error of Run.
+func (o *order) assertBooks(t *testing.T, outcome, books error) {
+	assert.NoError(t, books, "the initiator got %v after %d attempts at this tree of -seed %d:\n%s", outcome, len(o.xids), *seed, o.nodes[0])
+}
+
+// wrongBooks has the rows whose insertion the application saw succeed, and those in the database.
+type wrongBooks struct{ seen, committed []string }
+
+func (w wrongBooks) Error() string {
+	return fmt.Sprintf("the application saw %v succeed, but %v is committed", w.seen, w.committed)
+}
+
+// checkBooks compares the database with what the application has seen. outcome is the error of the initiator.
 func (o *order) checkBooks(ctx context.Context, last *run, outcome error) error {
 	for _, x := range o.xids {
 		if _, err := o.app.client.TM().Wait(ctx, x); err != nil {
@@ -155,8 +182,8 @@ func (o *order) checkBooks(ctx context.Context, last *run, outcome error) error 
 			return err
 		}
 	}
-	if want := strings.Join(seen, " "); committed != want {
-		return fmt.Errorf("the application saw [%s] succeed, but [%s] is committed", want, committed)
+	if rows := strings.Fields(committed); !slices.Equal(rows, seen) {
+		return wrongBooks{seen, rows}
 	}
 	return nil
 }

@@ -2,6 +2,7 @@ package calltrees
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"log"
 	"maps"
@@ -62,39 +63,60 @@ func (unreliableFilter) OnResponse(_ context.Context, r result.Result, _ base.In
 	return r
 }
 
-func (s *system) addDubbo(t *testing.T) {
+func (s *system) addDubbo(t *testing.T, host, iface string) {
 	logger.SetLoggerLevel("fatal")
 	log.SetOutput(io.Discard) // net/http complains of each reply of Triple
 	require.NoError(t, getty.SetLoggerLevel(getty.LoggerLevelFatal))
 	dubbo.Register(dubbo.Config{})
 	extension.SetFilter("unreliable", func() filter.Filter { return unreliableFilter{s} })
-	s.addDubboRoute(t, constant.DubboProtocol, protocol.WithDubbo(), client.WithProtocolDubbo())
-	s.addDubboRoute(t, constant.TriProtocol, protocol.WithTriple(), client.WithProtocolTriple())
-}
-
-func (s *system) addDubboRoute(t *testing.T, name string, serverProtocol protocol.Option, clientProtocol client.ReferenceOption) {
-	address := netip.MustParseAddrPort(testenv.FreeAddress(t))
-	iface := "trees.Node" + name + address.String()[len("127.0.0.1:"):] // dubbo-go keeps the interfaces of an earlier run
-	// This type of metadata keeps dubbo-go's own service from listening on every interface.
-	application := &global.ApplicationConfig{Name: "trees", MetadataType: constant.RemoteMetadataStorageType}
-	provider, err := server.NewServer(server.SetServerApplication(application),
-		server.WithServerProtocol(serverProtocol.(protocol.ServerOption), protocol.WithIp(address.Addr().String()), protocol.WithPort(int(address.Port()))))
+	overDubbo, overTriple := freeAddress(t, host), freeAddress(t, host)
+	provider, err := server.NewServer(server.SetServerApplication(dubboApplication()),
+		servedAt(overDubbo, protocol.WithDubbo()), servedAt(overTriple, protocol.WithTriple()))
 	require.NoError(t, err)
 	require.NoError(t, provider.RegisterService(&Node{s}, server.WithInterface(iface),
 		server.WithFilter("unreliable,"+dubbo.ProviderFilter), server.WithSerialization(constant.Hessian2Serialization)))
 	go func() { _ = provider.Serve() }()
 	require.Eventually(t, func() bool {
-		conn, err := net.Dial("tcp", address.String())
-		return err == nil && conn.Close() == nil && provider.GetServiceOptionsByInterfaceName(iface).IsExport()
+		return listens(overDubbo) && listens(overTriple) && provider.GetServiceOptionsByInterfaceName(iface).IsExport()
 	}, longTimeout, 10*time.Millisecond)
+	s.addDubboEndpoint(t, iface, endpoint{route{name: "dubbo → dubbo-go"}, "dubbo://" + overDubbo}, client.WithProtocolDubbo())
+	s.addDubboEndpoint(t, iface, endpoint{route{name: "tri → dubbo-go"}, "tri://" + overTriple}, client.WithProtocolTriple())
+}
 
-	consumer, err := client.NewClient(client.SetClientApplication(application), client.WithClientRequestTimeout(longTimeout))
+// dubboApplication has a type of metadata that keeps dubbo-go's own service from listening on every interface.
+func dubboApplication() *global.ApplicationConfig {
+	return &global.ApplicationConfig{Name: "trees", MetadataType: constant.RemoteMetadataStorageType}
+}
+
+func freeAddress(t *testing.T, host string) string {
+	return fmt.Sprint(host, ":", netip.MustParseAddrPort(testenv.FreeAddress(t)).Port())
+}
+
+func servedAt(address string, over protocol.Option) server.ServerOption {
+	at := netip.MustParseAddrPort(address)
+	return server.WithServerProtocol(over.(protocol.ServerOption), protocol.WithIp(at.Addr().String()), protocol.WithPort(int(at.Port())))
+}
+
+func listens(address string) bool {
+	conn, err := net.Dial("tcp", address)
+	return err == nil && conn.Close() == nil
+}
+
+func (s *system) addDubboEndpoint(t *testing.T, iface string, e endpoint, over client.ReferenceOption) {
+	s.endpoints = append(s.endpoints, e)
+	consumer, err := client.NewClient(client.SetClientApplication(dubboApplication()), client.WithClientRequestTimeout(longTimeout))
 	require.NoError(t, err)
-	conn, err := consumer.NewService(new(withoutIDL), client.WithInterface(iface), client.WithURL(name+"://"+address.String()),
-		client.WithFilter(dubbo.ConsumerFilter), clientProtocol, client.WithSerialization(constant.Hessian2Serialization))
+	conn, err := consumer.NewService(new(withoutIDL), client.WithInterface(iface), client.WithURL(e.address),
+		client.WithFilter(dubbo.ConsumerFilter), over, client.WithSerialization(constant.Hessian2Serialization))
 	require.NoError(t, err)
-	s.routes = append(s.routes, &route{name: "dubbo-go, " + name, call: func(ctx context.Context, n *node) (reply string, err error) {
-		err = conn.CallUnary(ctx, []any{n.id}, &reply, "Run", client.WithCallRequestTimeout(longTimeout))
-		return reply, err
-	}})
+	r := e.route
+	r.name = "dubbo-go → " + e.name
+	r.call = func(ctx context.Context, n *node) (string, error) {
+		var reply any // over Triple, dubbo-go panics if a string has to take Java's exception
+		if err := conn.CallUnary(ctx, []any{n.id}, &reply, "run", client.WithCallRequestTimeout(longTimeout)); err != nil {
+			return "", err
+		}
+		return fmt.Sprint(reply), nil
+	}
+	s.routes = append(s.routes, &r)
 }

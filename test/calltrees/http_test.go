@@ -36,41 +36,63 @@ var policy = carry.Policy{JoinWithoutXID: true}
 func join(next http.Handler) http.Handler { return qiaohttp.Middleware(next, policy) }
 
 func (s *system) addHTTP(t *testing.T) {
-	routers, clients := s.routers(), httpClients(t)
+	routers := s.routers()
 	mux := http.NewServeMux()
 	for name, router := range routers {
-		mux.Handle("/"+name, s.unreliable(router))
+		mux.Handle("/"+name+"/run", s.unreliable(router))
 	}
 	mux.Handle("GET /job", join(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) })))
-	server := httptest.NewUnstartedServer(mux)
-	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handlers panic on purpose
-	server.Start()
-	t.Cleanup(server.Close)
-	proxies := s.startProxies(t, server.Listener.Addr().String())
+	address := listen(t, mux)
+	s.startCache(t, address)
+	proxies := map[string]string{"no proxy": address, "nginx as advised": advisedNginx(t, address), "nginx with defaults": defaultNginx(t, address)}
+	clients := httpClients(t)
 	for _, router := range slices.Sorted(maps.Keys(routers)) {
 		for _, proxy := range slices.Sorted(maps.Keys(proxies)) {
-			for _, client := range slices.Sorted(maps.Keys(clients)) {
-				s.addHTTPRoutes(client+" → "+proxy+" → "+router, "http://"+proxies[proxy]+"/"+router, clients[client])
-			}
+			server := route{name: proxy + " → " + router, hasTimeout: strings.Contains(router, "Timeout")}
+			s.addHTTPEndpoint(endpoint{server, "http://" + proxies[proxy] + "/" + router}, clients)
 		}
 	}
 }
 
-func (s *system) addHTTPRoutes(name, url string, send httpClient) {
-	for _, method := range []string{http.MethodPost, http.MethodPut} { // nginx repeats a PUT
-		call := func(ctx context.Context, n *node) (string, error) {
-			header := http.Header{}
-			if n.style == idempotent {
-				header.Set("Idempotency-Key", n.id)
-			}
-			return readReply(send(ctx, method, url+"?node="+n.id, header))
+func listen(t *testing.T, handler http.Handler) (address string) {
+	server := httptest.NewUnstartedServer(handler)
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // handlers panic on purpose
+	server.Start()
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String()
+}
+
+// runURL names a node in the way of the Java service.
+func runURL(address string, n *node) string { return address + "/run?plan=" + n.id }
+
+func requested(r *http.Request) (id string) { return r.URL.Query().Get("plan") }
+
+func (s *system) addHTTPEndpoint(unary endpoint, clients map[string]httpClient) {
+	unary.overHTTP = true
+	streamed := unary
+	streamed.name += ", flushed"
+	streamed.streams = true
+	for _, e := range []endpoint{unary, streamed} {
+		s.endpoints = append(s.endpoints, e)
+		for _, client := range slices.Sorted(maps.Keys(clients)) {
+			s.addHTTPRoute(e, http.MethodPost, client, clients[client])
+			s.addHTTPRoute(e, http.MethodPut, client, clients[client]) // nginx repeats a PUT
 		}
-		unary := route{name: method + " " + name, call: call, overHTTP: true, hasHeaders: true, hasTimeout: strings.Contains(name, "Timeout")}
-		streamed := unary
-		streamed.name += ", flushed"
-		streamed.streams = true
-		s.routes = append(s.routes, &unary, &streamed)
 	}
+}
+
+func (s *system) addHTTPRoute(e endpoint, method, client string, send httpClient) {
+	r := e.route
+	r.name = method + " " + client + " → " + e.name
+	r.hasHeaders = true
+	r.call = func(ctx context.Context, n *node) (string, error) {
+		header := http.Header{}
+		if n.style == idempotent {
+			header.Set("Idempotency-Key", n.id)
+		}
+		return readReply(send(ctx, method, runURL(e.address, n), header))
+	}
+	s.routes = append(s.routes, &r)
 }
 
 func readReply(response *http.Response, err error) (string, error) {
@@ -136,7 +158,8 @@ func (s *system) timeout(wrap func(http.Handler, time.Duration) http.Handler) fu
 	return func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			limit := longTimeout
-			if s.find(r.URL.Query().Get("node")).expects(serverTimesOut) {
+			if n := s.find(requested(r)); n.expects(serverTimesOut) {
+				n.hurried.Store(true)
 				limit = shortTimeout
 			}
 			wrap(next, limit).ServeHTTP(w, r)
@@ -145,7 +168,7 @@ func (s *system) timeout(wrap func(http.Handler, time.Duration) http.Handler) fu
 }
 
 func (s *system) serveHTTP(w http.ResponseWriter, r *http.Request) {
-	id := r.URL.Query().Get("node")
+	id := requested(r)
 	streams := s.find(id).route.streams
 	err := s.handle(r.Context(), id, func(reply string) error {
 		_, err := fmt.Fprintln(w, reply)
@@ -165,7 +188,7 @@ func (s *system) serveHTTP(w http.ResponseWriter, r *http.Request) {
 // unreliable is deliver for HTTP.
 func (s *system) unreliable(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		n := s.find(r.URL.Query().Get("node"))
+		n := s.find(requested(r))
 		switch {
 		case n.fires(repeated):
 			next.ServeHTTP(httptest.NewRecorder(), r)
@@ -183,22 +206,24 @@ func (s *system) unreliable(next http.Handler) http.Handler {
 	})
 }
 
-// startProxies returns the addresses at which the server can be reached.
-func (s *system) startProxies(t *testing.T, address string) map[string]string {
+// upstream has max_fails, which keeps one tree's fault from shutting the others out.
+func upstream(address string) string { return "server " + address + " max_fails=0;" }
+
+func advisedNginx(t *testing.T, address string) string {
 	manual, err := os.ReadFile("../../docs/gateways.md")
 	require.NoError(t, err)
 	advised := regexp.MustCompile("(?s)```nginx\n(.*?)```").FindSubmatch(manual)[1]
-	// max_fails keeps one tree's fault from shutting the others out.
-	server := "server " + address + " max_fails=0;"
-	advised = regexp.MustCompile(`server +\S+:8080;`).ReplaceAll(advised, []byte(server))
+	return testenv.Nginx(t, regexp.MustCompile(`server +\S+:8080;`).ReplaceAllString(string(advised), upstream(address)))
+}
+
+func defaultNginx(t *testing.T, address string) string {
+	return testenv.Nginx(t, "upstream s {"+upstream(address)+upstream(address)+"} server { listen 8080; location / { proxy_pass http://s; } }")
+}
+
+func (s *system) startCache(t *testing.T, address string) {
 	cache := "proxy_cache_path cache keys_zone=pages:1m; server { listen 8080; underscores_in_headers on; " +
 		"location / { proxy_pass http://" + address + "; proxy_cache pages; proxy_cache_valid any 1h; } }"
 	s.cached = "http://" + testenv.Nginx(t, cache) + "/job"
-	return map[string]string{
-		"no proxy":            address,
-		"nginx as advised":    testenv.Nginx(t, string(advised)),
-		"nginx with defaults": testenv.Nginx(t, "upstream s {"+server+server+"} server { listen 8080; location / { proxy_pass http://s; } }"),
-	}
 }
 
 // readCached gets a page that a handler has once answered with status 202, in another transaction.

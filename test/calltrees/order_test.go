@@ -11,6 +11,7 @@ import (
 
 	"github.com/sony/gobreaker/v2"
 
+	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/tm"
 )
 
@@ -22,7 +23,10 @@ const (
 	abandonedFor = 2 * time.Second
 )
 
-var errInjected = errors.New("an injected failure")
+var (
+	errInjected = errors.New("an injected failure")
+	errGivenUp  = errors.New("the breaker has given up")
+)
 
 // order is the application's side of one tree.
 type order struct {
@@ -34,8 +38,9 @@ type order struct {
 	runs map[string]*run
 	// stored has the reply of each idempotent node that has given one.
 	stored map[*node]string
-	// attemptOver is closed when the abandoned calls of the present attempt may go on.
+	// attemptOver is closed, by endAttempt, when the abandoned calls of the present attempt may go on.
 	attemptOver <-chan struct{}
+	endAttempt  func()
 }
 
 // run is one execution of a node. Its id is its reply, and the key of its row.
@@ -49,26 +54,30 @@ type run struct {
 
 // place runs the tree as a transaction, and returns the run of its last attempt.
 func (o *order) place(ctx context.Context) (last *run, err error) {
-	var endAttempt func()
-	hook := tm.Hook{
-		AfterBegin: func(_ context.Context, tx tm.Info) {
-			over := make(chan struct{})
-			endAttempt = sync.OnceFunc(func() { close(over) })
-			o.mu.Lock()
-			defer o.mu.Unlock()
-			o.attemptOver = over
-			o.xids = append(o.xids, tx.XID)
-		},
-		BeforeCommit:    func(context.Context, tm.Info) { time.AfterFunc(abandonedFor, endAttempt) },
-		AfterCompletion: func(context.Context, tm.Info, error) { endAttempt() },
-	}
 	root := o.nodes[0]
+	if root.inJava() {
+		return o.placeInJava(ctx)
+	}
+	hook := tm.Hook{
+		AfterBegin:      func(_ context.Context, tx tm.Info) { o.beginAttempt(tx.XID) },
+		BeforeCommit:    func(context.Context, tm.Info) { time.AfterFunc(abandonedFor, o.endAttempt) },
+		AfterCompletion: func(context.Context, tm.Info, error) { o.endAttempt() },
+	}
 	opts := tm.Options{Name: "order", BusinessKey: root.id, Timeout: longTimeout, Retries: 2, Hooks: []tm.Hook{hook}}
 	err = o.app.client.TM().Run(ctx, opts, func(ctx context.Context) error {
 		last = o.begin(root)
 		return o.execute(ctx, last)
 	})
 	return last, err
+}
+
+func (o *order) beginAttempt(x string) {
+	over := make(chan struct{})
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.attemptOver = over
+	o.endAttempt = sync.OnceFunc(func() { close(over) })
+	o.xids = append(o.xids, x)
 }
 
 func (o *order) begin(n *node) *run {
@@ -107,7 +116,8 @@ func (o *order) handle(ctx context.Context, n *node, reply func(string) error) e
 }
 
 func (o *order) execute(ctx context.Context, r *run) error {
-	if r.node.style == inline || r.node.style == idempotent {
+	// If a call has lost the XID, tm.Go would run the work before it returns.
+	if r.node.style == inline || r.node.style == idempotent || xid.FromContext(ctx) == "" {
 		return o.work(ctx, r)
 	}
 	returned := make(chan struct{})
@@ -137,7 +147,7 @@ func (o *order) work(ctx context.Context, r *run) error {
 		}
 	}
 	if n.writes {
-		if _, err := o.app.db.ExecContext(ctx, "INSERT INTO work (run, tree) VALUES (?, ?)", r.id, o.nodes[0].id); err != nil {
+		if err := o.write(ctx, r); err != nil {
 			return err
 		}
 	}
@@ -149,11 +159,23 @@ func (o *order) work(ctx context.Context, r *run) error {
 	if n.fires(failsLate) {
 		return errInjected
 	}
-	if n.fires(callerTimesOut) || n.fires(serverTimesOut) {
+	if n.route.fromJava && (n.fires(callerTimesOut) || n.fires(retried)) {
+		<-n.returned
+	} else if n.fires(callerTimesOut) || n.fires(serverTimesOut) {
 		time.Sleep(2 * shortTimeout) // not every framework tells a handler of its time-out
 	}
 	r.completed.Store(true)
 	return nil
+}
+
+func (o *order) write(ctx context.Context, r *run) (err error) {
+	const insert = "INSERT INTO work (run, tree) VALUES "
+	if r.node.inJava() {
+		_, err = puppetOf(ctx).do(command{Op: "EXECUTE", Text: fmt.Sprintf(insert+"('%s', '%s')", r.id, o.nodes[0].id)})
+	} else {
+		_, err = o.app.db.ExecContext(ctx, insert+"(?, ?)", r.id, o.nodes[0].id)
+	}
+	return err
 }
 
 // stall keeps a handler waiting beyond the return of its caller.
@@ -215,7 +237,7 @@ func (o *order) call(ctx context.Context, n *node) (string, error) {
 	case err := <-done:
 		return reply, err
 	case <-n.stalled:
-		return "", errors.New("the breaker has given up")
+		return "", errGivenUp
 	}
 }
 
@@ -228,6 +250,9 @@ func (o *order) seen(r *run) (rows []string, err error) {
 		rows = append(rows, r.id)
 	}
 	for _, id := range r.saw {
+		if o.runs[id] == nil {
+			return nil, fmt.Errorf("%s has taken %q for a success, which is no handler's reply", r.id, id)
+		}
 		below, err := o.seen(o.runs[id])
 		if err != nil {
 			return nil, err

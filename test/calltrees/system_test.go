@@ -20,6 +20,24 @@ type route struct {
 	hasHeaders bool
 	// hasTimeout means that the server has a time-out middleware.
 	hasTimeout bool
+	// reliable means that nothing in front of the server loses or repeats messages.
+	reliable bool
+
+	fromJava, toJava bool
+	// async and retries describe a client of Dubbo Java, which retries only the calls that it waits for.
+	async, retries bool
+}
+
+// The routes of roots, which nobody calls.
+var (
+	beginsInGo   = &route{name: "begins in Go"}
+	beginsInJava = &route{name: "begins in Java", toJava: true}
+)
+
+// endpoint is a route without a client: a server that both Go and Java can call, perhaps behind a proxy.
+type endpoint struct {
+	route
+	address string
 }
 
 func (r *route) canHave(f fault) bool {
@@ -28,17 +46,25 @@ func (r *route) canHave(f fault) bool {
 		return r.hasTimeout
 	case cutReply, panics:
 		return r.overHTTP
+	case lostReply:
+		return !r.reliable
 	case repeated:
-		return r.overHTTP || !r.streams
+		return !r.reliable && (r.overHTTP || !r.streams)
+	case callerTimesOut:
+		return !r.retries
+	case retried:
+		return r.retries
 	case abandoned: // a reply that has begun counts as a success unless it breaks
-		return !r.streams
+		return !r.streams && (r.async || !r.fromJava)
 	}
 	return true
 }
 
 // system has the servers of all frameworks. Their requests name the node whose handler is to run.
 type system struct {
-	routes []*route
+	routes    []*route
+	endpoints []endpoint
+	hasJava   bool
 	// cached is the URL of a page in nginx's cache.
 	cached string
 	nodes  sync.Map // id to placed
@@ -51,12 +77,12 @@ type placed struct {
 }
 
 // startSystem starts servers that last until the test ends, and those of Dubbo until the process does.
-func startSystem(t *testing.T) *system {
+func startSystem(t *testing.T, dubboHost, dubboInterface string) *system {
 	s := new(system)
 	s.addHTTP(t)
 	s.addGRPC(t)
 	s.addConnect(t)
-	s.addDubbo(t)
+	s.addDubbo(t, dubboHost, dubboInterface)
 	return s
 }
 

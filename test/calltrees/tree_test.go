@@ -3,7 +3,9 @@ package calltrees
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 )
 
@@ -24,9 +26,10 @@ const (
 	callerTimesOut fault = "outlasts its caller's time-out"
 	serverTimesOut fault = "outlasts its time-out middleware"
 	abandoned      fault = "a breaker gives it up without cancelling it"
+	retried        fault = "outlasts the default time-out of Dubbo Java, which retries"
 )
 
-var faults = []fault{failsEarly, failsLate, panics, lostReply, cutReply, repeated, callerTimesOut, serverTimesOut, abandoned}
+var faults = []fault{failsEarly, failsLate, panics, lostReply, cutReply, repeated, callerTimesOut, serverTimesOut, abandoned, retried}
 
 // style is how a node runs its work.
 type style string
@@ -43,7 +46,7 @@ const (
 // node is the function of a transaction, or a handler with the way in which it is called.
 type node struct {
 	id    string
-	route *route // nil at the root
+	route *route
 	style style
 	// writes and reads say whether it inserts a row, and whether it gets a page from nginx's cache.
 	writes, reads bool
@@ -53,9 +56,16 @@ type node struct {
 	fault    fault
 
 	fired atomic.Bool
+	// hurried means that a middleware has set it a short time-out, which on a busy machine strikes before the fault fires.
+	hurried atomic.Bool
 	// stalled, if not nil, makes the handler wait, and tells its caller when it does.
 	stalled chan struct{}
+	// returned is closed when a call of it from Java has returned.
+	returned     chan struct{}
+	returnedOnce sync.Once
 }
+
+func (n *node) inJava() bool { return n.route.toJava }
 
 // fires reports whether the node has the fault, and this is the first time.
 func (n *node) fires(f fault) bool { return n.fault == f && !n.fired.Swap(true) }
@@ -67,17 +77,23 @@ func (n *node) expects(f fault) bool { return n.fault == f && !n.fired.Load() }
 type generator struct {
 	*rand.Rand
 	name   string
-	routes []*route
+	system *system
 	nodes  []*node
 }
 
 const maxDepth = 3
 
-// generate returns the nodes of a tree, the root first.
-func generate(r *rand.Rand, name string, routes []*route, faultCount int) []*node {
-	g := &generator{Rand: r, name: name, routes: routes}
-	root := g.node(nil)
-	g.branch(root, 1+g.IntN(3), 1)
+// generate returns the nodes of a tree, the root first. If the system has Java, so has the tree.
+func generate(r *rand.Rand, name string, s *system, faultCount int) []*node {
+	g := &generator{Rand: r, name: name, system: s}
+	for len(g.nodes) == 0 || s.hasJava && !slices.ContainsFunc(g.nodes, (*node).inJava) {
+		g.nodes = nil
+		begins := beginsInGo
+		if s.hasJava && g.IntN(3) == 0 {
+			begins = beginsInJava
+		}
+		g.branch(g.node(begins), 1+g.IntN(3), 1)
+	}
 	called := g.nodes[1:]
 	for range faultCount {
 		g.addFault(pick(g, called))
@@ -90,28 +106,35 @@ func pick[T any](g *generator, from []T) T { return from[g.IntN(len(from))] }
 func (g *generator) node(r *route) *node {
 	n := &node{
 		id: fmt.Sprint(g.name, "-", len(g.nodes)), route: r, writes: g.IntN(4) > 0, reads: g.IntN(8) == 0,
-		style: pick(g, []style{inline, inline, inline, inTask, inCancelledTask, idempotent}),
+		style: pick(g, []style{inline, inline, inline, inTask, inCancelledTask, idempotent}), returned: make(chan struct{}),
 	}
-	if n.style == idempotent && (r == nil || r.streams || !r.hasHeaders) {
+	if n.style == idempotent && (r.streams || !r.hasHeaders) || n.style != idempotent && n.inJava() {
 		n.style = inline
 	}
+	n.reads = n.reads && !n.inJava()
 	g.nodes = append(g.nodes, n)
 	return n
 }
 
 // route picks an RPC framework as often as one of the many ways over HTTP.
-func (g *generator) route() *route {
+func (g *generator) route(fromJava bool) *route {
 	overHTTP := g.IntN(3) > 0
-	for {
-		if r := pick(g, g.routes); r.overHTTP == overHTTP {
-			return r
-		}
+	toJava := g.system.hasJava && g.IntN(2) == 0
+	if fromJava || toJava {
+		overHTTP = g.IntN(2) == 0
 	}
+	routes := slices.DeleteFunc(slices.Clone(g.system.routes), func(r *route) bool {
+		return r.overHTTP != overHTTP || r.fromJava != fromJava || r.toJava != toJava
+	})
+	if len(routes) == 0 {
+		return g.route(fromJava)
+	}
+	return pick(g, routes)
 }
 
 func (g *generator) branch(parent *node, calls, depth int) {
 	for range calls {
-		child := g.node(g.route())
+		child := g.node(g.route(parent.inJava()))
 		parent.calls = append(parent.calls, child)
 		if depth < maxDepth {
 			g.branch(child, max(g.IntN(4)-1, 0), depth+1)
@@ -120,24 +143,26 @@ func (g *generator) branch(parent *node, calls, depth int) {
 }
 
 func (g *generator) addFault(n *node) {
+	for _, rare := range []fault{retried, serverTimesOut} { // few routes can have them
+		if n.route.fromJava && n.route.canHave(rare) && g.IntN(2) == 0 {
+			n.fault = rare
+		}
+	}
 	for n.fault == none || !n.route.canHave(n.fault) {
 		n.fault = pick(g, faults)
 	}
 	if n.fallback == nil && (n.fault == abandoned || g.IntN(3) > 0) {
-		n.fallback = g.node(g.route())
+		n.fallback = g.node(g.route(n.route.fromJava))
 	}
 }
 
 // String draws the tree below n.
 func (n *node) String() string {
-	parts := []string{n.id}
+	parts := []string{n.id, n.route.name}
 	add := func(present bool, text string) {
 		if present {
 			parts = append(parts, text)
 		}
-	}
-	if n.route != nil {
-		parts = append(parts, n.route.name)
 	}
 	add(n.reads, "reads")
 	add(n.writes, "writes")

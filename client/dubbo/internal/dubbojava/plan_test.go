@@ -46,6 +46,8 @@ import (
 const (
 	runnerInterface = "qiao.plans.Runner"
 	javaHTTP        = "http://127.0.0.1:8080"
+	// dubboTimeout is the default of Dubbo Java.
+	dubboTimeout = time.Second
 )
 
 // step is a part of a plan, which services in Go and in Java carry out alike.
@@ -54,7 +56,8 @@ type step struct {
 	// At is an address.
 	At   string `json:"at"`
 	Plan string `json:"plan"`
-	// Impatient makes Java call with Dubbo's defaults. Go then gives up as soon as the callee awaits something.
+	// Impatient makes Java call with Dubbo's defaults, and over HTTP with the same time-out.
+	// Go then gives up as soon as the callee awaits something.
 	Impatient bool `json:"impatient"`
 	// Optional ignores a call's failure, as a fallback does.
 	Optional bool `json:"optional"`
@@ -160,7 +163,10 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 		story.stall()
 	case "STALL_ONCE":
 		if !story.hasStalled.Swap(true) {
+			// Go measures the caller's time-out from the request's arrival, so Java's retry can be over before it.
+			timedOut := time.After(dubboTimeout)
 			story.stall()
+			<-timedOut
 		}
 	default:
 		err = errors.New("as planned")

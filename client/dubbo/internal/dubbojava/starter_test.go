@@ -71,7 +71,7 @@ func TestWithoutTheStarter(t *testing.T) {
 	commits("warm-up", 0, nil, ordered(write, optional(call(n.goHTTP, write)), call(address("dubbo", goPorts), write), fail))
 	retried := impatient(call(address("dubbo", goPorts), write, stallOnce))
 	commits("a retry", 2, nil, ordered(retried, n.settle))
-	commits("a time-out and a fallback", 2, nil, ordered(optional(call(n.goHTTP, write, stall)), write))
+	commits("a time-out and a fallback", 2, nil, ordered(optional(impatient(call(n.goHTTP, write, stall))), write))
 	commits("a fallback in Go", 2, checked, optional(call(javaHTTP, write, fail)), write)
 	commits("a retry in the middle", 2, checked, call(javaHTTP, retried), n.settle)
 	commits("a write after a call within the JVM", 1, nil, ordered(call("injvm+", write), write, fail))
@@ -183,7 +183,7 @@ func (s *withStarter) testJavaBegins(t *testing.T) {
 		at := address(over, goPorts)
 		s.expect(t, over+": a retry", s.extraWrite, nil, ordered(impatient(call(at, write, stallOnce)), s.settle))
 	}
-	s.expect(t, "a time-out and a fallback", s.extraWrite, nil, ordered(optional(call(s.goHTTP, write, stall)), write))
+	s.expect(t, "a time-out and a fallback", s.extraWrite, nil, ordered(optional(impatient(call(s.goHTTP, write, stall))), write))
 }
 
 // warmUp loads Java's classes, which would take longer than the time-outs of its calls.

@@ -97,8 +97,8 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 	n.expect(t, "a write after the time-out", reported(2), nil, byJava(retried(stallOnce, write), n.settle))
 	n.expect(t, "a write behind the handler", reported(2), nil, byJava(retried(call(n.goHTTP, write), stallOnce), n.settle))
 	n.expect(t, "a retry of a read", committed(1), by.preset, call(javaHTTP, write, retried(stallOnce)), n.settle)
-	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(call(n.goHTTP, write, stall)), write))
-	n.expect(t, "HTTP: a rollback", outcome{}, nil, byJava(call(n.goHTTP, write, stall)))
+	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(impatient(call(n.goHTTP, write, stall))), write))
+	n.expect(t, "HTTP: a rollback", outcome{}, nil, byJava(impatient(call(n.goHTTP, write, stall))))
 }
 
 func (n *neighbours) testFailedCalls(t *testing.T) {

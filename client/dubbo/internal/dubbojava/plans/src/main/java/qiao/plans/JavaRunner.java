@@ -7,7 +7,8 @@ import java.net.URI;
 import org.apache.dubbo.config.annotation.DubboService;
 import org.apache.seata.core.context.RootContext;
 import org.springframework.jdbc.core.JdbcTemplate;
-import org.springframework.web.bind.annotation.PostMapping;
+import org.springframework.web.bind.annotation.RequestMapping;
+import org.springframework.web.bind.annotation.RequestMethod;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
 
@@ -21,18 +22,25 @@ public class JavaRunner implements Runner {
     private final JdbcTemplate jdbc;
     private final Calls calls;
     private final Initiator initiator;
+    private final Puppet puppet;
 
-    JavaRunner(ObjectMapper json, JdbcTemplate jdbc, Calls calls, Initiator initiator) {
+    JavaRunner(ObjectMapper json, JdbcTemplate jdbc, Calls calls, Initiator initiator, Puppet puppet) {
         this.json = json;
         this.jdbc = jdbc;
         this.calls = calls;
         this.initiator = initiator;
+        this.puppet = puppet;
     }
 
     @Override
-    @PostMapping("/run")
+    @RequestMapping(
+            path = "/run",
+            method = {RequestMethod.POST, RequestMethod.PUT})
     public String run(@RequestParam("plan") String plan) {
         try {
+            if (!plan.startsWith("[")) {
+                return puppet.run(plan);
+            }
             for (Step step : json.readValue(plan, Step[].class)) {
                 take(step);
             }

@@ -6,15 +6,12 @@ import org.apache.dubbo.config.spring.context.annotation.EnableDubbo;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
 import org.springframework.context.annotation.Bean;
-import org.springframework.http.client.SimpleClientHttpRequestFactory;
 import org.springframework.web.client.RestTemplate;
 
 /** A service with Seata's own client and nothing of Qiao's. It says when it serves, and ends with its input. */
 @SpringBootApplication
 @EnableDubbo
 public class Service {
-    private static final int READ_TIMEOUT_MILLIS = 1000;
-
     public static void main(String[] args) throws IOException {
         PrintStream answers = System.out;
         System.setOut(System.err); // where the logs belong
@@ -26,9 +23,12 @@ public class Service {
     }
 
     @Bean
-    RestTemplate restTemplate() {
-        var requests = new SimpleClientHttpRequestFactory();
-        requests.setReadTimeout(READ_TIMEOUT_MILLIS);
-        return new RestTemplate(requests);
+    RestTemplate patientTemplate() {
+        return new RestTemplate(Calls.requests(false));
+    }
+
+    @Bean
+    RestTemplate impatientTemplate() {
+        return new RestTemplate(Calls.requests(true));
     }
 }

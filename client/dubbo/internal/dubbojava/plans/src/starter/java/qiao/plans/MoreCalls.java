@@ -1,10 +1,9 @@
 package qiao.plans;
 
+import feign.Request;
 import java.net.URI;
-import java.util.Map;
+import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
-import org.apache.dubbo.config.ReferenceConfig;
 import org.apache.dubbo.rpc.RpcContext;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.exception.TransactionException;
@@ -24,30 +23,39 @@ import org.springframework.web.client.RestTemplate;
 @Component
 @Primary
 class MoreCalls extends Calls {
-    private static final int PATIENCE_MILLIS = 240_000;
-
-    private final Map<String, Runner> references = new ConcurrentHashMap<>();
-    private final RestClient restClient;
+    private final RestClient patientClient;
+    private final RestClient impatientClient;
     private final FeignRunner feign;
 
     @FeignClient(name = "runner", url = "http://unused")
     interface FeignRunner {
         @PostMapping("/run")
-        String run(URI address, @RequestParam("plan") String plan);
+        String run(URI address, Request.Options options, @RequestParam("plan") String plan);
     }
 
     @Configuration
     @EnableFeignClients
     static class Clients {
         @Bean
-        RestClient restClient(RestClient.Builder builder) {
+        RestClient patientClient(RestClient.Builder builder) {
             return builder.build();
+        }
+
+        @Bean
+        RestClient impatientClient(RestClient.Builder builder) {
+            return builder.requestFactory(requests(true)).build();
         }
     }
 
-    MoreCalls(RestTemplate rest, RestClient restClient, FeignRunner feign) {
-        super(rest);
-        this.restClient = restClient;
+    MoreCalls(
+            RestTemplate patientTemplate,
+            RestTemplate impatientTemplate,
+            RestClient patientClient,
+            RestClient impatientClient,
+            FeignRunner feign) {
+        super(patientTemplate, impatientTemplate);
+        this.patientClient = patientClient;
+        this.impatientClient = impatientClient;
         this.feign = feign;
     }
 
@@ -56,33 +64,28 @@ class MoreCalls extends Calls {
         int plus = address.indexOf('+');
         String at = address.substring(plus + 1);
         return switch (address.substring(0, plus + 1)) {
-            case "feign+" -> plan -> feign.run(URI.create(at), plan);
-            case "restclient+" -> plan -> post(at, plan);
-            case "async+" -> plan -> callLater(at, plan).join();
-            case "unawaited+" -> plan -> String.valueOf(callLater(at, plan));
-            case "injvm+" -> references.computeIfAbsent(address, unused -> refer(null, false));
+            case "feign+" -> plan -> feign.run(URI.create(at), options(impatient), plan);
+            case "restclient+" -> plan -> post(impatient ? impatientClient : patientClient, at, plan);
+            case "async+" -> plan -> callLater(at, impatient, plan).join();
+            case "unawaited+" -> plan -> String.valueOf(callLater(at, impatient, plan));
+            case "injvm+" -> reference("", impatient, false);
             case "rollback+" -> plan -> rollBack();
             default -> super.runnerAt(address, impatient);
         };
     }
 
-    private String post(String address, String plan) {
-        return restClient.post().uri(address + "/run?plan={plan}", plan).retrieve().body(String.class);
+    private static Request.Options options(boolean impatient) {
+        Duration timeout = Duration.ofMillis(timeoutMillis(impatient));
+        return new Request.Options(timeout, timeout, true);
     }
 
-    private CompletableFuture<String> callLater(String address, String plan) {
-        references.computeIfAbsent(address, unused -> refer(address, true)).run(plan);
+    private static String post(RestClient client, String address, String plan) {
+        return client.post().uri(address + "/run?plan={plan}", plan).retrieve().body(String.class);
+    }
+
+    private CompletableFuture<String> callLater(String address, boolean impatient, String plan) {
+        reference(address, impatient, true).run(plan);
         return RpcContext.getServiceContext().getCompletableFuture();
-    }
-
-    /** Without an address, Dubbo calls the provider in this process. */
-    private static Runner refer(String address, boolean async) {
-        ReferenceConfig<Runner> reference = new ReferenceConfig<>();
-        reference.setInterface(Runner.class);
-        reference.setUrl(address);
-        reference.setAsync(async);
-        reference.setTimeout(PATIENCE_MILLIS);
-        return reference.get();
     }
 
     private static String rollBack() {

@@ -3,6 +3,7 @@ package qiao.plans;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.util.concurrent.Callable;
+import java.util.function.Supplier;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.spring.annotation.GlobalTransactional;
 import org.springframework.http.ResponseEntity;
@@ -20,8 +21,8 @@ class MoreHandlers {
     @Component
     public static class Orders {
         @GlobalTransactional(timeoutMills = 600_000)
-        public void place(String orderId, Runnable work) {
-            work.run();
+        public String place(String orderId, Supplier<String> work) {
+            return work.get();
         }
     }
 
@@ -34,8 +35,7 @@ class MoreHandlers {
     @PostMapping("/order/run")
     ResponseEntity<String> order(@RequestParam("plan") String plan) {
         try {
-            orders.place("order-7", () -> runner.run(plan));
-            return ResponseEntity.ok("done");
+            return ResponseEntity.ok(orders.place("order-7", () -> runner.run(plan)));
         } catch (RuntimeException e) {
             return ResponseEntity.internalServerError().body(e.toString());
         }
