@@ -40,7 +40,11 @@ func (s *slowTransport) delay(ctx context.Context) {
 	if s.replies.Add(1)%s.every != 0 {
 		return
 	}
-	if _, again := s.delayed.LoadOrStore(xid.FromContext(ctx), true); !again {
-		time.Sleep(slowReply)
+	if _, again := s.delayed.LoadOrStore(xid.FromContext(ctx), true); again {
+		return
+	}
+	select {
+	case <-time.After(slowReply):
+	case <-ctx.Done():
 	}
 }
