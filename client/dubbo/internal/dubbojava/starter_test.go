@@ -193,9 +193,10 @@ func (s *withStarter) warmUp(t *testing.T) {
 }
 
 func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
-	for _, java := range []string{javaHTTP, javaHTTP + "/later", address("dubbo", javaPorts), address("tri", javaPorts)} {
+	for _, java := range []string{javaHTTP, javaHTTP + "/later", javaHTTP + "/politely", address("dubbo", javaPorts), address("tri", javaPorts)} {
 		succeeds, breaks := call(java, write), optional(call(java, write, fail))
 		s.expect(t, java+": successes", committed(2), s.by.preset, succeeds, optional(call(java, fail)), succeeds)
+		s.expect(t, java+": a rollback", outcome{}, s.by.plain, succeeds, fail)
 		s.expect(t, java+": a fallback", reported(2), s.by.plain, breaks, write)
 		s.expect(t, java+": a fallback, checked", refused, s.by.checked, breaks, write)
 	}

@@ -20,6 +20,7 @@ import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ParameterNameDiscoverer;
 import org.springframework.expression.Expression;
+import org.springframework.expression.ParseException;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
 
 /**
@@ -39,7 +40,11 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
     private final AtomicBoolean warned = new AtomicBoolean();
 
     TransactionalMethods(String businessKey) {
-        expression = new SpelExpressionParser().parseExpression(businessKey.isBlank() ? "null" : businessKey);
+        try {
+            expression = new SpelExpressionParser().parseExpression(businessKey.isBlank() ? "null" : businessKey);
+        } catch (ParseException e) {
+            throw new IllegalArgumentException("qiao.business-key must be an expression such as #orderId", e);
+        }
     }
 
     /** Returns the business key for a transaction that the current thread begins. */

@@ -11,9 +11,14 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /** A call in a transaction that this service handles, over any transport. */
 public final class Incoming {
+    private static final Logger LOG = LoggerFactory.getLogger(Incoming.class);
+    private static final AtomicBoolean WARNED = new AtomicBoolean();
     private static final String SETTLES = "SETTLES";
 
     private final Scope scope;
@@ -42,9 +47,16 @@ public final class Incoming {
     }
 
     /** Opens the scope of a handler, which the transport must {@link #end}. */
-    public static Incoming begin(String xid, List<Call> calls) {
-        Call call = calls.stream().filter(c -> c.xid().equals(xid)).findFirst().orElse(Call.of(xid));
-        Scope scope = Scope.ofHandler(call);
+    public static Incoming begin(String name, String xid, List<Call> calls) {
+        Optional<Call> call = calls.stream().filter(c -> c.xid().equals(xid)).findFirst();
+        if (call.isEmpty() && !WARNED.getAndSet(true)) {
+            LOG.warn(
+                    "The call {} of transaction {} asks for no receipt, so a repetition of it can commit twice. Give its"
+                            + " caller Qiao's starter, and make its HTTP client a bean. Further such calls are not logged.",
+                    name,
+                    xid);
+        }
+        Scope scope = Scope.ofHandler(call.orElse(Call.of(xid)));
         Scopes.open(scope);
         return new Incoming(scope);
     }
@@ -79,6 +91,11 @@ public final class Incoming {
         return scope.takesReceipts()
                 ? Optional.of(scope.provisionalReceipt(returned).encode(Receipt.REPLY_ROOM))
                 : Optional.empty();
+    }
+
+    /** Returns the receipt for a reply after an exception, if the caller takes one. It accounts for no work. */
+    public Optional<String> receiptOfFailure() {
+        return scope.takesReceipts() ? Optional.of(scope.emptyReceipt().encode(Receipt.REPLY_ROOM)) : Optional.empty();
     }
 
     /** Closes the scope, and returns the receipt for a reply that has not begun, if the caller takes one. */

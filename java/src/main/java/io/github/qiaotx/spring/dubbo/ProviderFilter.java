@@ -34,7 +34,7 @@ public final class ProviderFilter implements Filter {
         Attachments.remove(RpcContext.getServerAttachment().getObjectAttachments(), Call.HEADER);
         String xid = Attachments.get(attachments, RootContext.KEY_XID);
         if (xid != null && xid.equals(RootContext.getXID())) {
-            return serve(Incoming.begin(xid, calls), invoker, invocation);
+            return serve(Incoming.begin(target, xid, calls), invoker, invocation);
         }
         try {
             Incoming.checkNoneLost(target, calls, Attachments.get(attachments, RootContext.KEY_BRANCH_TYPE));

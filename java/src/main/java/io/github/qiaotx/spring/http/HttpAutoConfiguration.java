@@ -60,5 +60,10 @@ public class HttpAutoConfiguration {
         ReturnedBodies qiaoReturnedBodies() {
             return new ReturnedBodies();
         }
+
+        @Bean
+        ThrownExceptions qiaoThrownExceptions() {
+            return new ThrownExceptions();
+        }
     }
 }

@@ -16,7 +16,9 @@ import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
 import java.io.PrintWriter;
 import java.util.List;
+import java.util.Optional;
 import org.apache.seata.core.context.RootContext;
+import org.springframework.web.context.request.async.WebAsyncUtils;
 import org.springframework.web.filter.OncePerRequestFilter;
 import org.springframework.web.util.DisconnectedClientHelper;
 
@@ -32,12 +34,12 @@ final class ReceiptFilter extends OncePerRequestFilter {
             throws IOException, ServletException {
         List<Call> calls = Incoming.calls(request.getHeader(Call.HEADER));
         String xid = request.getHeader(RootContext.KEY_XID);
+        String name = request.getMethod() + " " + request.getRequestURI();
         if (xid != null && !xid.isBlank()) {
-            serve(request, new Reply(request, response, Incoming.begin(xid, calls)), chain);
+            serve(request, new Reply(request, response, Incoming.begin(name, xid, calls)), chain);
             return;
         }
         try {
-            String name = request.getMethod() + " " + request.getRequestURI();
             Incoming.checkNoneLost(name, calls, request.getHeader(RootContext.KEY_BRANCH_TYPE));
         } catch (Incoming.LostXidException e) {
             response.setStatus(HttpServletResponse.SC_BAD_REQUEST);
@@ -50,12 +52,18 @@ final class ReceiptFilter extends OncePerRequestFilter {
 
     private static void serve(HttpServletRequest request, Reply reply, FilterChain chain)
             throws IOException, ServletException {
+        WebAsyncUtils.getAsyncManager(request)
+                .registerCallableInterceptor(JoiningCallables.class, new JoiningCallables(reply.incoming));
+        boolean wasBound = RootContext.inGlobalTransaction();
         try (Scopes.Binding unused = reply.incoming.bind()) {
             chain.doFilter(request, reply);
         } catch (IOException | ServletException | RuntimeException | Error e) {
             reply.fail(e);
             throw e;
         } finally {
+            if (!wasBound) { // after an asynchronous start Seata leaves the XID, and the thread's next requests join it
+                RootContext.unbind();
+            }
             if (request.isAsyncStarted()) {
                 request.getAsyncContext().addListener(reply);
             } else {
@@ -78,9 +86,22 @@ final class ReceiptFilter extends OncePerRequestFilter {
 
         private void mayBegin() {
             if (!isCommitted()) {
-                incoming.provisionalReceipt(ReturnedBodies.hasOne(request))
-                        .ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
+                setReceipt(
+                        hasFailed()
+                                ? incoming.receiptOfFailure()
+                                : incoming.provisionalReceipt(ReturnedBodies.hasOne(request)));
             }
+        }
+
+        private void setReceipt(Optional<String> receipt) {
+            receipt.ifPresent(text -> setHeader(Receipt.HEADER, text));
+        }
+
+        private boolean hasFailed() {
+            if (request.getAttribute(ThrownExceptions.ATTRIBUTE) instanceof Throwable thrown) {
+                fail(thrown);
+            }
+            return failed;
         }
 
         /** A caller may hang up when it has read all that it wants, which is no failure of the handler. */
@@ -92,10 +113,11 @@ final class ReceiptFilter extends OncePerRequestFilter {
 
         void end() {
             if (isCommitted()) {
-                incoming.endAfterReply(failed);
-            } else {
-                incoming.end().ifPresent(receipt -> setHeader(Receipt.HEADER, receipt));
+                incoming.endAfterReply(hasFailed());
+                return;
             }
+            Optional<String> receipt = incoming.end();
+            setReceipt(hasFailed() ? incoming.receiptOfFailure() : receipt);
         }
 
         @Override

@@ -106,6 +106,10 @@ public final class Scope {
         return longer.length() <= Call.MAX_PATH ? longer : path;
     }
 
+    public Receipt emptyReceipt() {
+        return new Receipt(served.transaction());
+    }
+
     /** Returns the receipt of a scope that has done its work. */
     public synchronized Receipt receipt() {
         Receipt receipt = new Receipt(served.transaction());

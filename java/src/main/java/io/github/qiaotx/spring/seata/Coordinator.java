@@ -88,8 +88,9 @@ public final class Coordinator {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
         Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Set.copyOf(Arrays.asList(list)));
         NODES.put(channel, node);
-        if (node.supports(REQUIRED) && !mergesRequests()) {
+        if (!inUse && node.supports(REQUIRED) && !mergesRequests()) {
             inUse = true;
+            LOG.info("Qiao's starter is in use, with the coordinator at {}", node.address());
         }
         warnOnce();
     }

@@ -13,6 +13,7 @@ import jakarta.servlet.FilterChain;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.util.concurrent.atomic.AtomicBoolean;
+import org.apache.seata.core.context.RootContext;
 import org.junit.jupiter.api.Test;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
@@ -72,6 +73,17 @@ class ReceiptFilterTest {
                 .getResponse();
         assertThat(reply.isCommitted()).isTrue();
         assertThat(reply.getHeader(Receipt.HEADER)).matches("42 \\w+:0");
+    }
+
+    @Test
+    void anAsynchronousRequestLeavesNoXidOnItsThread() throws Exception {
+        request.setAsyncSupported(true);
+        serve((in, out) -> {
+            RootContext.bind(XID); // as Seata's interceptor does
+            in.startAsync(in, out);
+        });
+        request.getAsyncContext().complete();
+        assertThat(RootContext.unbind()).isNull();
     }
 
     @Test

@@ -4,10 +4,10 @@ import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.util.concurrent.Callable;
 import java.util.function.Supplier;
-import org.apache.seata.core.context.RootContext;
 import org.apache.seata.spring.annotation.GlobalTransactional;
 import org.springframework.http.ResponseEntity;
 import org.springframework.stereotype.Component;
+import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestParam;
 import org.springframework.web.bind.annotation.RestController;
@@ -49,17 +49,30 @@ class MoreHandlers {
         response.getWriter().println(runner.run(plan));
     }
 
-    /** Works on another thread, to which it hands the XID. */
+    /** Works on another thread. */
     @PostMapping("/later/run")
     Callable<String> later(@RequestParam("plan") String plan) {
-        String xid = RootContext.unbind();
-        return () -> {
-            RootContext.bind(xid);
-            try {
-                return runner.run(plan);
-            } finally {
-                RootContext.unbind();
-            }
-        };
+        return () -> runner.run(plan);
+    }
+
+    /** Answers a failure with status 200, as many APIs do. */
+    @PostMapping("/politely/run")
+    String politely(@RequestParam("plan") String plan) {
+        try {
+            return runner.run(plan);
+        } catch (RuntimeException e) {
+            throw new Declined(e);
+        }
+    }
+
+    static class Declined extends RuntimeException {
+        Declined(RuntimeException cause) {
+            super(cause);
+        }
+    }
+
+    @ExceptionHandler
+    String explain(Declined e) {
+        return "{\"code\":500}";
     }
 }

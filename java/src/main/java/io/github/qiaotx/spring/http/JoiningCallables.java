@@ -1,0 +1,42 @@
+package io.github.qiaotx.spring.http;
+
+import io.github.qiaotx.spring.call.Incoming;
+import io.github.qiaotx.spring.receipt.Scopes;
+import java.util.concurrent.Callable;
+import org.apache.seata.core.context.RootContext;
+import org.springframework.web.context.request.NativeWebRequest;
+import org.springframework.web.context.request.async.CallableProcessingInterceptor;
+
+/** Runs the {@code Callable} that a controller returns in the transaction of its request. Seata would run it in none. */
+final class JoiningCallables implements CallableProcessingInterceptor {
+    private final Incoming incoming;
+    private volatile String xid;
+    private volatile Scopes.Binding binding;
+
+    JoiningCallables(Incoming incoming) {
+        this.incoming = incoming;
+    }
+
+    /** It runs on the controller's thread, which has no XID if the application has left the transaction. */
+    @Override
+    public <T> void beforeConcurrentHandling(NativeWebRequest request, Callable<T> task) {
+        xid = RootContext.getXID();
+    }
+
+    @Override
+    public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
+        if (xid != null && !RootContext.inGlobalTransaction()) {
+            RootContext.bind(xid);
+            binding = incoming.bind();
+        }
+    }
+
+    @Override
+    public <T> void postProcess(NativeWebRequest request, Callable<T> task, Object result) {
+        if (binding != null) {
+            binding.close();
+            binding = null;
+            RootContext.unbind();
+        }
+    }
+}
