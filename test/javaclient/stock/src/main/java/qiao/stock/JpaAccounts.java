@@ -24,7 +24,7 @@ class JpaAccounts implements Accounts {
 
     @Override
     public void debitByOwner(String owner) {
-        if (repository.existsByOwner(owner)) {
+        if (repository.countByOwner(owner) > 0) {
             repository.debitByOwner(owner);
         }
     }
@@ -40,7 +40,8 @@ interface AccountRepository extends JpaRepository<Account, Long> {
     @Query("UPDATE Account SET money = money - 1 WHERE id = :id")
     void debit(long id);
 
-    boolean existsByOwner(String owner);
+    /** For existsByOwner, Hibernate writes FETCH FIRST on PostgreSQL, which Seata 2.1 cannot parse. */
+    long countByOwner(String owner);
 
     @Modifying
     @Query("UPDATE Account SET money = money - 1 WHERE owner = :owner")
