@@ -129,7 +129,6 @@ calltrees: ## generated trees of calls through real frameworks, nginx and Java, 
 
 starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
-	go test -count=1 -v -timeout 1h ./test/starter -long
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
 	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000
 

@@ -3,7 +3,6 @@
 package starter
 
 import (
-	"flag"
 	"net"
 	"strings"
 	"testing"
@@ -17,8 +16,6 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
-
-var long = flag.Bool("long", false, "also start the service with settings and releases of Seata that the starter cannot serve")
 
 // plainCoordinator answers registrations without a head map, as Seata's server does. Qiao's releases without seata-undo
 // do the same, unless they take the client for the Go SDK.
@@ -45,7 +42,7 @@ func TestWhatTheStarterCannotServe(t *testing.T) {
 	testenv.NeedJava(t)
 	starter, err := javapeer.Starter(module)
 	require.NoError(t, err)
-	for i, c := range []struct {
+	for _, c := range []struct {
 		name, reason  string
 		coordinator   func(*testing.T) string
 		maven, option []string
@@ -55,9 +52,6 @@ func TestWhatTheStarterCannotServe(t *testing.T) {
 		{name: "Seata 1.8", reason: "no Seata client of the package org.apache.seata", coordinator: qiao, maven: []string{"-Dseata.group=io.seata", "-Dseata.version=1.8.0"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			if i > 0 && !*long {
-				testenv.LeftTo(t, "make starter")
-			}
 			classpath, err := javapeer.Compile("testdata/app", "testdata/app/src/main/java", c.maven...)
 			require.NoError(t, err)
 			options := append(c.option, "-Dconfig.type=file", "-Dseata.service.grouplist.default="+c.coordinator(t), "qiao.starting.Service")
