@@ -56,10 +56,7 @@ func TestWithoutTheStarter(t *testing.T) {
 		if !*long {
 			testenv.LeftTo(t, "make starter")
 		}
-		testenv.NeedJava(t)
-		classpath, err := javapeer.Compile("plans", "plans/src")
-		require.NoError(t, err)
-		testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
+		runWithoutStarter(t, "plans/src")
 		return
 	}
 	n := startNeighbours(t)

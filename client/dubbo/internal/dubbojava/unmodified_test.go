@@ -17,16 +17,21 @@ import (
 // What Go notices beside a Java service that sends no receipts.
 func TestBesideUnmodifiedJava(t *testing.T) {
 	if !testenv.InNamespace() {
-		testenv.NeedJava(t)
-		classpath, err := javapeer.Compile("plans", "plans/src/main/java")
-		require.NoError(t, err)
-		testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
+		runWithoutStarter(t, "plans/src/main/java")
 		return
 	}
 	n := startNeighbours(t)
 	t.Run("a facade", n.testFacade)
 	t.Run("Java gives up", n.testJavaGivesUp)
 	t.Run("a call of Java fails", n.testFailedCalls)
+}
+
+// runWithoutStarter compiles the Java service from sources, and runs the test again in a namespace.
+func runWithoutStarter(t *testing.T, sources string) {
+	testenv.NeedJava(t)
+	classpath, err := javapeer.Compile("plans", sources)
+	require.NoError(t, err)
+	testenv.RunInNamespace(t, classpathVariable+"="+classpath, testenv.QiaoVariable+"="+testenv.QiaoProgram(t))
 }
 
 func committed(rows int) outcome { return outcome{committed: true, rows: rows} }
