@@ -39,8 +39,15 @@ An order takes an item from the stock, pauses as a remote call would, and
 inserts a row in the other database. Failed orders are not retried.
 
 It prints a Markdown table: committed orders a second, their ratio to the first
-mode's, latency, this process's CPU time for an order, failures by cause, and
-whether the books balance. If they do not under a coordinator, it exits with 1.
+mode's, latency, the costs of an order, failures by cause, and whether the books
+balance. If they do not under a coordinator, it exits with 1.
+
+The costs include phase two. They are this process's CPU time and allocations;
+the statements, prepares and bytes that a database server receives; and that
+server's CPU time, if it runs on this Linux machine and you are root or its user.
+
+With --turns, the modes alternate, so that their ratios hold on a noisy machine.
+The database must then accept the connections of all modes at once.
 
 By default it uses temporary SQLite files and starts its own coordinator. With
 --dsn it creates databases (on PostgreSQL, schemas) named qiao_bench_*, works
@@ -50,7 +57,9 @@ With --delay, proxies on the loopback slow down each round trip to the databases
 and the coordinator. SQLite runs in this process and is not delayed. The table
 then counts the round trips that an order waits for when it runs alone, those
 during which it holds its row, and those of the service's first order, which
-also opens connections and reads the schema.
+also opens connections and reads the schema. For flash-sale, two-rows and shop it
+also counts those between two commits while orders queue for the hot row (hot
+commit), and those that a declined order between the two adds (hot decline).
 
 Workloads:`)
 	for _, w := range appbench.Workloads() {
@@ -72,6 +81,7 @@ func newBenchAppCommand() *cobra.Command {
 		Example: `  qiao bench app
   qiao bench app --workload all --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
   qiao bench app --workload flash-sale,tpcc --mode xa,at --dsn 'postgres://bench:secret@127.0.0.1:5432/test'
+  qiao bench app --workload wide --mode none,at,xa --turns 5 --duration 10s --rate 20 --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
   qiao bench app --delay 1ms --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
   qiao bench app --target 10.0.0.1:8091,10.0.0.2:8091,10.0.0.3:8091 --json
   qiao bench app --workload uncontended --mode at --duration 20s --cpu-profile at.pprof`,
@@ -90,6 +100,8 @@ func newBenchAppCommand() *cobra.Command {
 	flags.StringVar(&o.Server.Driver, "driver", "", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: follows from --dsn)")
 	flags.DurationVar(&o.Duration, "duration", 3*time.Second, "how long each workload is timed in each mode")
 	flags.DurationVar(&o.Warmup, "warmup", time.Second, "how long it runs before that")
+	flags.IntVar(&o.Turns, "turns", 1, "divide --duration into this many turns, which the modes take alternately")
+	flags.IntVar(&o.Rate, "rate", 0, "begin this many orders a second, evenly spaced (default: as many as the callers can)")
 	flags.DurationVar(&o.Timeout, "timeout", 10*time.Second, "how long an order may take")
 	flags.DurationVar(&f.delay, "delay", 0, "add this network delay to each round trip, and count the round trips")
 	flags.IntVar(&f.callers, "concurrency", 0, "callers, each with one order at a time (default: the workload's, mostly 32)")
@@ -111,6 +123,10 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		return errors.New("--duration, --timeout and --concurrency must be more than 0")
 	case o.Warmup < 0, f.pool < 0:
 		return errors.New("--warmup and --max-open-conns must not be negative")
+	case o.Rate < 0:
+		return errors.New("--rate must not be negative")
+	case o.Turns < 1, o.Turns > 1 && o.Duration/time.Duration(o.Turns) < 10*time.Millisecond:
+		return errors.New("--turns must be at least 1, and leave each turn 10ms of --duration")
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
 	}

@@ -46,7 +46,11 @@ func TestAppBenchRunsOnItsOwnCoordinatorAndFiles(t *testing.T) {
 	var report struct{ Results []map[string]any }
 	require.NoError(t, json.Unmarshal(out.Bytes(), &report))
 	require.Len(t, report.Results, 1)
-	for _, name := range []string{"workload", "mode", "orders_per_s", "ratio", "p50_ms", "p99_ms", "declined", "failed"} {
+	for _, name := range []string{
+		"workload", "mode", "orders_per_s", "ratio", "p50_ms", "p99_ms", "declined", "failed",
+		"allocations_per_order", "statements_per_order", "prepares_per_order", "bytes_per_order", "database_cpu_ms_per_order",
+		"database_cpu_ratio",
+	} {
 		require.Contains(t, report.Results[0], name)
 	}
 	require.Positive(t, report.Results[0]["committed"])
@@ -73,6 +77,9 @@ func TestBenchNamesWhatIsWrong(t *testing.T) {
 		{"bench app --workload sale", "want uncontended, flash-sale", exitUsage},
 		{"bench app --mode saga", "want none, floor, at", exitUsage},
 		{"bench app --duration -1s", "more than 0", exitUsage},
+		{"bench app --rate -1", "--rate must not be negative", exitUsage},
+		{"bench app --turns 0", "--turns must be at least 1", exitUsage},
+		{"bench app --turns 1000", "leave each turn 10ms", exitUsage},
 		{"bench app --dsn shop.db", "SQLite needs no --dsn", exitUsage},
 		{"bench app --driver pgx", "need --dsn", exitUsage},
 		{"bench app --token-file x", "--target only", exitUsage},

@@ -41,6 +41,9 @@ var (
 func BenchmarkOrders(b *testing.B) {
 	workloads, err := appbench.Select(appbench.Workloads(), strings.Split(*workloadNames, ","))
 	require.NoError(b, err, "--workload")
+	// Orders reach the services as JSON, in which times and decimals lose their types.
+	workloads = slices.DeleteFunc(workloads, func(w appbench.Workload) bool { return w.Name == "wide" })
+	require.NotEmpty(b, workloads, "--workload wide runs in qiao bench app only")
 	ours := testenv.Qiao(b).Address()
 	theirs := testenv.JavaTC(b, testenv.JavaTCOptions{
 		Host: "127.0.0.2", JVM: []string{"-Xms1g", "-Xmx1g"}, Properties: map[string]string{
@@ -83,7 +86,7 @@ func BenchmarkOrders(b *testing.B) {
 			o.Network = network
 			report, err := appbench.Run(b.Context(), o)
 			for i := range report.Results {
-				report.Results[i].CPU = nil // it is the callers', not the service's
+				report.Results[i].CPU, report.Results[i].Allocations = nil, nil // they are the callers', not the service's
 			}
 			fmt.Printf("\n### %s\n\n%s\n", database.name, report.Markdown())
 			require.NoError(b, err)

@@ -73,9 +73,16 @@ func withDataSource(cfg *client.Config, configure func(*datasource.Config, *Work
 	return withClient(cfg, func(ctx context.Context, c *client.Client, s Setup) (Service, error) {
 		source := datasource.Config{Driver: s.Driver}
 		configure(&source, &s.Workload)
-		p, err := s.Open(func(_, dsn string) (*sql.DB, error) {
-			if source.DSN = dsn; dsn != s.DSN[0] && source.Counters != "" {
-				source.Counters = s.Workload.counters[1]
+		p, err := s.openEach(func(database int, dsn string) (_ *sql.DB, err error) {
+			source.DSN = dsn
+			if source.Counters != "" {
+				source.Counters = s.Workload.counters[database]
+			}
+			if s.Driver == "pgx" { // a DSN whose traffic is counted is only a name
+				source.ResourceID, err = datasource.PostgreSQLResourceID(s.DSN[database])
+			}
+			if err != nil {
+				return nil, err
 			}
 			return datasource.Open(ctx, c.RM(), source)
 		})

@@ -20,6 +20,9 @@ type Network struct {
 
 	mu    sync.Mutex
 	trips int
+	// In lockstep, answers are delivered together: round is when, and as which trip.
+	lockstep bool
+	round    arrival
 }
 
 // NewNetwork returns a network that adds delay to each round trip.
@@ -75,8 +78,35 @@ func (n *Network) Close() {
 // answer is data on its way to the client.
 type answer struct {
 	data []byte
+	arrival
+}
+
+type arrival struct {
 	due  time.Time
 	trip int
+}
+
+// setLockstep makes Trips count rounds of answers. That also counts a chain that leads through a server from one caller
+// to another, as when a commit frees a lock: the waiter's request has left long before, so its answer would not count.
+func (n *Network) setLockstep(on bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lockstep = on
+}
+
+// schedule returns the arrival of an answer that leaves its server now, to a request that left when Trips was asked.
+func (n *Network) schedule(asked int) arrival {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	now := time.Now()
+	due := now.Add(time.Duration(n.delay.Load()))
+	if !n.lockstep {
+		return arrival{due, asked + 1}
+	}
+	if !now.Before(n.round.due) {
+		n.round = arrival{due, max(n.trips, n.round.trip) + 1}
+	}
+	return n.round
 }
 
 // serve puts the whole delay on the way back. The client cannot tell, and one timer is more precise than two.
@@ -100,7 +130,7 @@ func (n *Network) serve(client net.Conn, network, address string) {
 	n.running.Go(func() {
 		defer close(answers)
 		readAll(server, func(data []byte) {
-			answers <- answer{bytes.Clone(data), time.Now().Add(time.Duration(n.delay.Load())), int(asked.Load()) + 1}
+			answers <- answer{bytes.Clone(data), n.schedule(int(asked.Load()))}
 		})
 	})
 	for a := range answers {

@@ -52,6 +52,24 @@ func TestOnlyConsecutiveRoundTripsAddUp(t *testing.T) {
 	require.Equal(t, 3, n.Trips(), "both at once")
 }
 
+func TestInLockstepAWaitersAnswerCounts(t *testing.T) {
+	n := NewNetwork(time.Millisecond)
+	defer n.Close()
+	n.setLockstep(true)
+	toHolder, holder := connect(t, n)
+	toWaiter, waiter := connect(t, n)
+
+	send(t, toWaiter, waiter)
+	send(t, toHolder, holder)
+	send(t, holder, toHolder)
+	send(t, toHolder, holder) // frees the lock, and gets no answer
+	send(t, waiter, toWaiter)
+	require.Equal(t, 2, n.Trips())
+
+	n.SetDelay(time.Hour)
+	require.Equal(t, n.schedule(0), n.schedule(2), "answers that are in flight together")
+}
+
 func TestALastAnswerArrivesAfterTheDelay(t *testing.T) {
 	const delay = 20 * time.Millisecond
 	n := NewNetwork(delay)

@@ -37,7 +37,7 @@ type Step struct {
 	Pause time.Duration
 }
 
-// Statement is SQL with ? for its arguments, which are int64 or string.
+// Statement is SQL with ? for its arguments, which are int64, string or time.Time.
 type Statement struct {
 	SQL  string
 	Args []any

@@ -14,19 +14,36 @@ type Setup struct {
 	Driver   string
 	DSN      [2]string
 	Workload Workload
+
+	// traffic, if set, counts what the pools send.
+	traffic *traffic
 }
 
 // Pools are the connections of a service to its two databases.
 type Pools struct {
 	DB     [2]*sql.DB
 	driver string
+	// releases end the counting of traffic.
+	releases []func()
 }
 
 // Open opens both databases with a function like sql.Open, and sizes the pools for the workload.
 func (s Setup) Open(open func(driver, dsn string) (*sql.DB, error)) (Pools, error) {
+	return s.openEach(func(_ int, dsn string) (*sql.DB, error) { return open(s.Driver, dsn) })
+}
+
+func (s Setup) openEach(open func(database int, dsn string) (*sql.DB, error)) (Pools, error) {
 	p := Pools{driver: s.Driver}
 	for i, dsn := range s.DSN {
-		db, err := open(s.Driver, dsn)
+		if s.traffic != nil {
+			counted, release, err := s.traffic.watch(Server{s.Driver, dsn})
+			if err != nil {
+				return Pools{}, errors.Join(err, p.Close())
+			}
+			dsn = counted
+			p.releases = append(p.releases, release)
+		}
+		db, err := open(i, dsn)
 		if err != nil {
 			return Pools{}, errors.Join(err, p.Close())
 		}
@@ -43,6 +60,9 @@ func (p Pools) Close() (err error) {
 		if db != nil {
 			err = errors.Join(err, db.Close())
 		}
+	}
+	for _, release := range p.releases {
+		release()
 	}
 	return err
 }

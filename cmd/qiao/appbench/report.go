@@ -24,8 +24,17 @@ type Result struct {
 	Ratio *float64 `json:"ratio"`
 	P50   *float64 `json:"p50_ms"`
 	P99   *float64 `json:"p99_ms"`
-	// CPU is the time that this process used for an order.
-	CPU *float64 `json:"cpu_ms_per_order"`
+	// CPU and Allocations are what this process used for an order. Like the following costs, they are averages over all
+	// orders after the warm-up, and include phase two.
+	CPU         *float64 `json:"cpu_ms_per_order"`
+	Allocations *float64 `json:"allocations_per_order"`
+	// DatabaseCPU is the time of all processes of a server on this machine. DatabaseRatio compares it with the first mode's.
+	DatabaseCPU   *float64 `json:"database_cpu_ms_per_order"`
+	DatabaseRatio *float64 `json:"database_cpu_ratio"`
+	// Statements, Prepares and Bytes are what the service sent to the server, on all of its connections.
+	Statements *float64 `json:"statements_per_order"`
+	Prepares   *float64 `json:"prepares_per_order"`
+	Bytes      *float64 `json:"bytes_per_order"`
 	// Trips are counted only with Options.Network.
 	Trips Trips `json:"round_trips,omitzero"`
 
@@ -41,6 +50,15 @@ type Result struct {
 	baseline bool
 }
 
+func (r *Result) compareWith(reference Result) {
+	if reference.Rate > 0 {
+		r.Ratio = new(r.Rate / reference.Rate)
+	}
+	if r.DatabaseCPU != nil && reference.DatabaseCPU != nil {
+		r.DatabaseRatio = new(*r.DatabaseCPU / *reference.DatabaseCPU)
+	}
+}
+
 // Failure counts the orders that failed for one cause.
 type Failure struct {
 	Cause   string `json:"cause"`
@@ -49,6 +67,12 @@ type Failure struct {
 }
 
 func (f *Failure) Error() string { return f.Example }
+
+func (r *Report) skip(note string) {
+	if !slices.Contains(r.Skipped, note) {
+		r.Skipped = append(r.Skipped, note)
+	}
+}
 
 // Err returns an error if the books do not balance in a mode that promises it.
 func (r Report) Err() error {
@@ -63,7 +87,8 @@ func (r Report) Err() error {
 // Markdown returns a table that is also aligned for a terminal, and a list of what went wrong.
 func (r Report) Markdown() string {
 	rows := [][]string{{"workload", "mode", "orders/s", "ratio", "p50 ms", "p99 ms", "CPU ms",
-		"trips", "holding row", "first order", "committed", "declined", "failed", "books"}}
+		"allocs", "DB CPU ms", "DB ratio", "statements", "prepares", "bytes",
+		"trips", "holding row", "first order", "hot commit", "hot decline", "committed", "declined", "failed", "books"}}
 	var notes strings.Builder
 	for _, x := range r.Results {
 		note := func(text string) { fmt.Fprintf(&notes, "- %s, %s: %s\n", x.Workload, x.Mode, text) }
@@ -79,7 +104,9 @@ func (r Report) Markdown() string {
 			note(fmt.Sprintf("%d undo records were left", x.UndoLeft))
 		}
 		rows = append(rows, []string{x.Workload, x.Mode, figure(&x.Rate, 0), figure(x.Ratio, 2), figure(x.P50, 1),
-			figure(x.P99, 1), figure(x.CPU, 2), count(x.Trips.Order), count(x.Trips.Holding), count(x.Trips.First),
+			figure(x.P99, 1), figure(x.CPU, 2), figure(x.Allocations, 0), figure(x.DatabaseCPU, 2), figure(x.DatabaseRatio, 2),
+			figure(x.Statements, 1), figure(x.Prepares, 1), figure(x.Bytes, 0),
+			count(x.Trips.Order), count(x.Trips.Holding), count(x.Trips.First), count(x.Trips.HotCommitted), count(x.Trips.HotDeclined),
 			strconv.Itoa(x.Committed), strconv.Itoa(x.Declined), strconv.Itoa(x.Failed), books})
 	}
 	for _, text := range r.Skipped {

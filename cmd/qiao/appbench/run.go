@@ -4,14 +4,10 @@ package appbench
 
 import (
 	"context"
-	"database/sql"
 	"errors"
 	"fmt"
 	"io"
-	"runtime/pprof"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -25,6 +21,11 @@ type Options struct {
 	Network *Network
 	// Each measurement runs for Warmup, and is then timed for Duration.
 	Warmup, Duration time.Duration
+	// Turns, if more than 1, divides Duration: the modes of a workload are open together and take turns, so that a change
+	// in the machine's speed affects them alike.
+	Turns int
+	// Rate, if positive, is how many orders begin in a second. Otherwise each caller's next order follows at once.
+	Rate int
 	// MinOrders is how many orders run even if the time is over.
 	MinOrders int64
 	// Timeout bounds an order, and Settle the wait for phase two after the last one.
@@ -35,43 +36,85 @@ type Options struct {
 
 // Run measures each workload in each mode, on new databases every time. With an error it returns the results so far.
 func Run(ctx context.Context, o Options) (report Report, err error) {
-	if o.Server.DSN, err = o.Server.behind(o.Network); err != nil {
+	o.Turns = max(o.Turns, 1)
+	database := o.databaseClock(ctx)
+	o.Server.DSN, err = o.Server.behind(o.Network)
+	if err != nil {
 		return report, err
 	}
 	defer o.watchInterrupt(ctx)()
 	for _, w := range o.Workloads {
-		var reference float64
-		for _, m := range o.Modes {
-			if m.Only != nil && !slices.Contains(m.Only, w.Name) {
-				continue
-			}
-			r := Result{Workload: w.Name, Mode: m.Name, Callers: w.Callers, baseline: m.Baseline}
-			err := o.onScratch(ctx, w, func(s Setup, b books) (err error) {
-				pprof.Do(ctx, pprof.Labels("workload", w.Name, "mode", m.Name), func(ctx context.Context) {
-					err = o.measure(ctx, m, s, b, &r)
-				})
-				return err
-			})
-			if errors.Is(err, errors.ErrUnsupported) {
-				if note := m.Name + ": " + err.Error(); !slices.Contains(report.Skipped, note) {
-					report.Skipped = append(report.Skipped, note)
-				}
-				continue
-			}
+		var reference Result
+		for _, modes := range o.groups(w) {
+			results, err := o.measure(ctx, w, modes, database, &report)
 			if err != nil {
-				return report, fmt.Errorf("%s, %s: %w", w.Name, m.Name, err)
+				return report, err
 			}
-			if m.Name == o.Modes[0].Name {
-				reference = r.Rate
+			for _, r := range results {
+				if r.Mode == o.Modes[0].Name {
+					reference = r
+				}
+				r.compareWith(reference)
+				fmt.Fprintf(o.Progress, "%s, %s: %.0f orders/s, %d failed\n", r.Workload, r.Mode, r.Rate, r.Failed)
+				report.Results = append(report.Results, r)
 			}
-			if reference > 0 {
-				r.Ratio = new(r.Rate / reference)
-			}
-			fmt.Fprintf(o.Progress, "%s, %s: %.0f orders/s, %d failed\n", w.Name, m.Name, r.Rate, r.Failed)
-			report.Results = append(report.Results, r)
 		}
 	}
 	return report, nil
+}
+
+// databaseClock returns nil if the server's processes are not known for certain.
+func (o Options) databaseClock(ctx context.Context) cpuClock {
+	if o.Server.Driver == "sqlite" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	clock, err := o.Server.cpuClock(ctx)
+	if err != nil {
+		fmt.Fprintln(o.Progress, "the database's CPU time is left out:", err)
+	}
+	return clock
+}
+
+// groups returns the modes that apply to a workload, with those together that take turns.
+func (o Options) groups(w Workload) [][]Mode {
+	modes := slices.DeleteFunc(slices.Clone(o.Modes), func(m Mode) bool { return m.Only != nil && !slices.Contains(m.Only, w.Name) })
+	if o.Turns > 1 {
+		return [][]Mode{modes}
+	}
+	return slices.Collect(slices.Chunk(modes, 1))
+}
+
+// measure lets modes take their turns, and notes in report those that the database does not support.
+func (o Options) measure(ctx context.Context, w Workload, modes []Mode, database cpuClock, report *Report) (results []Result, err error) {
+	var open []*measurement
+	for _, mode := range modes {
+		m := o.newMeasurement(w, mode, database)
+		defer func() { err = errors.Join(err, m.do(ctx, (*measurement).close)) }()
+		switch err := m.do(ctx, (*measurement).open); {
+		case errors.Is(err, errors.ErrUnsupported):
+			report.skip(mode.Name + ": " + errors.Unwrap(err).Error())
+		case err != nil:
+			return nil, err
+		default:
+			open = append(open, m)
+		}
+	}
+	steps := []step{(*measurement).warmUp}
+	steps = append(steps, slices.Repeat([]step{(*measurement).takeTurn}, o.Turns)...)
+	steps = append(steps, (*measurement).conclude)
+	for _, step := range steps {
+		for _, m := range open {
+			if err := m.do(ctx, step); err != nil {
+				return nil, err
+			}
+		}
+	}
+	for _, m := range open {
+		results = append(results, m.result)
+	}
+	return results, nil
 }
 
 // watchInterrupt drops the network's delay when ctx ends, and says why the run does not stop at once.
@@ -87,89 +130,6 @@ func (o Options) watchInterrupt(ctx context.Context) (stop func()) {
 	return func() {
 		if !cancel() {
 			<-done
-		}
-	}
-}
-
-// onScratch calls work with two new databases that hold the workload's tables, and drops them.
-func (o Options) onScratch(ctx context.Context, w Workload, work func(Setup, books) error) (err error) {
-	s := Setup{Driver: o.Server.Driver, Workload: w}
-	for i := range s.DSN {
-		var drop func() error
-		if s.DSN[i], drop, err = o.Server.create(ctx); err != nil {
-			return err
-		}
-		defer func() { err = errors.Join(err, drop()) }()
-	}
-	p, err := s.Open(sql.Open)
-	if err != nil {
-		return err
-	}
-	defer p.Close()
-	if err := p.populate(ctx, w.tables); err != nil {
-		return err
-	}
-	b, err := openBooks(ctx, p, w.accounts)
-	if err != nil {
-		return err
-	}
-	return work(s, b)
-}
-
-func (o Options) measure(ctx context.Context, m Mode, s Setup, b books, r *Result) error {
-	service, err := m.Open(ctx, s)
-	if err != nil {
-		return err
-	}
-	cpu := cpuTime()
-	committed := o.drive(ctx, m, s.Workload, service, r)
-	if used := cpuTime() - cpu; used > 0 && r.Committed > 0 && o.Network == nil { // it would include the proxies
-		r.CPU = new(milliseconds(used) / float64(r.Committed+r.Declined+r.Failed))
-	}
-	// An interrupted run waits for phase two as well, so that it leaves nothing open at the coordinator.
-	r.Discrepancies, r.UndoLeft, err = b.audit(context.WithoutCancel(ctx), committed, o.Settle)
-	r.Balanced = len(r.Discrepancies) == 0
-	return errors.Join(err, service.Close(), ctx.Err())
-}
-
-// drive runs the callers, fills in r, and returns what the committed orders add to each account.
-func (o Options) drive(ctx context.Context, m Mode, w Workload, service Service, r *Result) []int64 {
-	t := &tally{result: r, amounts: make([]int64, len(w.accounts))}
-	var last atomic.Int64
-	placeNext := func(ctx context.Context) error {
-		order := w.order(last.Add(1))
-		order.Declined = order.Declined && !r.baseline
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), o.Timeout)
-		defer cancel()
-		began := time.Now()
-		err := service.Place(ctx, order)
-		t.record(order, began, err)
-		return err
-	}
-	if o.Network != nil {
-		r.Trips = o.countTrips(ctx, m, placeNext)
-	}
-	t.start(o.Warmup, o.Duration)
-	var callers sync.WaitGroup
-	for range w.Callers {
-		callers.Go(func() {
-			for ctx.Err() == nil && (time.Now().Before(t.until) || last.Load() < o.MinOrders) {
-				_ = placeNext(ctx) // the tally has it
-			}
-		})
-	}
-	done := make(chan struct{})
-	go func() {
-		callers.Wait()
-		close(done)
-	}()
-	for {
-		select {
-		case <-time.After(5 * time.Second):
-			fmt.Fprintf(o.Progress, "%s, %s: %d orders so far\n", r.Workload, r.Mode, last.Load())
-		case <-done:
-			t.finish()
-			return t.amounts
 		}
 	}
 }

@@ -68,16 +68,56 @@ func TestEveryModeBalancesTheBooks(t *testing.T) {
 	}
 }
 
+func decliningAfterSix(w Workload) Workload {
+	generate := w.generate
+	w.generate = func(id int64, random *rand.Rand) Order {
+		order := generate(id, random)
+		order.Declined = id > 6
+		return order
+	}
+	return w
+}
+
+func TestWideOrdersBalanceAndHaveCosts(t *testing.T) {
+	for _, database := range databases {
+		t.Run(database.name, func(t *testing.T) {
+			t.Parallel()
+			o := tenOrders(t, Server{database.driver, database.start(t)}, "wide")
+			o.Workloads[0], o.Turns = decliningAfterSix(o.Workloads[0]), 2
+			var err error
+			o.Modes, err = Select(allModes(t), []string{"none", "at", "xa"})
+			require.NoError(t, err)
+			report, err := Run(t.Context(), o)
+			require.NoError(t, err)
+			t.Log("\n" + report.Markdown())
+			require.Len(t, report.Results, 3-len(report.Skipped))
+			for _, r := range report.Results {
+				require.Empty(t, r.Failures, r.Mode)
+				require.Equal(t, r.baseline, r.Declined == 0, r.Mode)
+				require.True(t, r.Balanced, r.Mode)
+			}
+			plain, at := report.Results[0], report.Results[1]
+			require.Greater(t, *at.Allocations, *plain.Allocations)
+			if database.driver == "sqlite" {
+				require.Nil(t, at.Statements)
+				require.Nil(t, at.DatabaseCPU)
+				return
+			}
+			require.Empty(t, report.Skipped)
+			require.InDelta(t, 9, *plain.Statements, 0.9, "five, and two BEGINs and COMMITs; pgx also pings")
+			require.Equal(t, map[string]float64{"mysql": 5, "pgx": 0.5}[database.driver], *plain.Prepares)
+			require.Greater(t, *at.Statements, *plain.Statements)
+			require.Greater(t, *at.Bytes, *plain.Bytes)
+		})
+	}
+}
+
 // The modes that are written by hand depend on each statement's row and inverse.
 func TestEveryKindOfOrderCommitsAndCancels(t *testing.T) {
 	t.Parallel()
-	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "small-pool", "two-rows", "tpcc")
+	o := tenOrders(t, Server{"sqlite", t.TempDir()}, "small-pool", "two-rows", "tpcc", "wide")
 	for i, w := range o.Workloads {
-		o.Workloads[i].generate = func(id int64, random *rand.Rand) Order {
-			order := w.generate(id, random)
-			order.Declined = id > 6
-			return order
-		}
+		o.Workloads[i] = decliningAfterSix(w)
 	}
 	var err error
 	o.Modes, err = Select(allModes(t), []string{"floor", "tcc"})

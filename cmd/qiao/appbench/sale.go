@@ -22,6 +22,7 @@ func (s sale) workload(name, about string) Workload {
 	const columns = "id BIGINT PRIMARY KEY, item BIGINT NOT NULL"
 	return Workload{
 		Name: name, About: about, Callers: defaultCallers, MaxOpenConns: s.pool, generate: s.order, counters: [2]string{"stock.n"},
+		hotRow: s.items == 1 && s.declines,
 		tables: []table{counters("stock", s.items), {1, "orders", columns, 0, nil}, {0, "shipments", columns, 0, nil}},
 		// Weighted by id, so that a change of the wrong row shows.
 		accounts: []account{{0, "stock", "n * id"}, {1, "orders", "id"}, {0, "shipments", "id"}},
@@ -57,7 +58,7 @@ func twoRows() Workload {
 	count := rowOf("tally", "id = ?", int64(1)).update("n = n + 1", "n = n - 1")
 	steps := []Step{{Statements: []Statement{takeItem(1), count}}}
 	return Workload{
-		Name: "two-rows", About: "4 callers, 2 hot rows in one local transaction, 10 % declined", Callers: 4,
+		Name: "two-rows", About: "4 callers, 2 hot rows in one local transaction, 10 % declined", Callers: 4, hotRow: true,
 		tables:   []table{counters("stock", 1), counters("tally", 1)},
 		accounts: []account{{0, "stock", "n"}, {0, "tally", "n"}},
 		generate: func(id int64, _ *rand.Rand) Order {

@@ -36,7 +36,7 @@ func (s Server) create(ctx context.Context) (dsn string, drop func() error, err 
 	if dsn, err = s.dsnOf(name); err != nil {
 		return "", nil, err
 	}
-	create, remove, grant := "CREATE DATABASE "+name, "DROP DATABASE "+name, "ALL ON `qiao\\_bench\\_%`.*"
+	create, remove, grant := "CREATE DATABASE "+name+" CHARACTER SET utf8mb4", "DROP DATABASE "+name, "ALL ON `qiao\\_bench\\_%`.*"
 	if s.Driver == "pgx" {
 		create, remove, grant = "CREATE SCHEMA "+name, "DROP SCHEMA "+name+" CASCADE", "CREATE ON DATABASE"
 	}
@@ -90,6 +90,9 @@ func (p Pools) populate(ctx context.Context, tables []table) error {
 		}
 	}
 	for _, t := range tables {
+		if p.driver == "pgx" {
+			t.columns = strings.ReplaceAll(t.columns, "DATETIME", "TIMESTAMP")
+		}
 		if err := t.create(ctx, p.DB[t.database]); err != nil {
 			return fmt.Errorf("create table %s: %w", t.name, err)
 		}

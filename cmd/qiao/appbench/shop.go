@@ -17,6 +17,7 @@ func shop() Workload {
 	return Workload{
 		Name: "shop", About: "16 callers, foreign keys, 2 hot rows, pause 100 ms, 10 % declined",
 		Callers:  16, // more could not all have their turn at an ordinary lock within LockWait
+		hotRow:   true,
 		generate: shopOrder,
 		counters: [2]string{"stock.n, stock.sold up", "merchant.balance up"},
 		tables: []table{

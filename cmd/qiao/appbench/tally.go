@@ -13,9 +13,12 @@ import (
 )
 
 // tally collects the outcomes of orders. Every order is counted, so that the warm-up hides no failure. The rate is
-// that of the commits between from and until; the latencies include the commits after until, which may be the slowest.
+// that of the commits between from and until of each turn; the latencies include the commits after until, which may be
+// the slowest.
 type tally struct {
 	from, until time.Time
+	// length is that of all turns.
+	length time.Duration
 
 	mu        sync.Mutex
 	result    *Result
@@ -24,9 +27,11 @@ type tally struct {
 	latencies []time.Duration
 }
 
-func (t *tally) start(warmup, duration time.Duration) {
-	t.from = time.Now().Add(warmup)
-	t.until, t.latencies = t.from.Add(duration), nil
+// start begins a turn.
+func (t *tally) start(untimed, timed time.Duration) {
+	t.from = time.Now().Add(untimed)
+	t.until = t.from.Add(timed)
+	t.length += timed
 }
 
 func (t *tally) record(o Order, began time.Time, err error) {
@@ -40,13 +45,13 @@ func (t *tally) record(o Order, began time.Time, err error) {
 		for i, amount := range o.amounts {
 			t.amounts[i] += amount
 		}
-		if now.After(t.from) {
+		if !t.from.IsZero() && now.After(t.from) {
 			t.latencies = append(t.latencies, now.Sub(began))
 			if now.Before(t.until) {
 				t.timed++
 			}
 		}
-	case err.Error() == ErrDeclined.Error(): // errors.Is would also match if the rollback had failed
+	case isDeclined(err):
 		r.Declined++
 	default:
 		r.Failed++
@@ -59,9 +64,12 @@ func (t *tally) record(o Order, began time.Time, err error) {
 	}
 }
 
+// isDeclined compares the texts, since errors.Is would also match if the rollback had failed.
+func isDeclined(err error) bool { return err.Error() == ErrDeclined.Error() }
+
 func (t *tally) finish() {
 	r := t.result
-	r.Rate = float64(t.timed) / t.until.Sub(t.from).Seconds()
+	r.Rate = float64(t.timed) / t.length.Seconds()
 	slices.SortStableFunc(r.Failures, func(a, b Failure) int { return b.Count - a.Count })
 	if n := len(t.latencies); n > 0 {
 		slices.Sort(t.latencies)

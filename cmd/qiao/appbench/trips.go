@@ -7,13 +7,18 @@ import (
 	"github.com/qiao-tx/qiao/internal/sleep"
 )
 
-// Trips counts the round trips that an order waits for when it runs alone. Zero means unknown.
+// Trips counts round trips. Zero means unknown.
 type Trips struct {
+	// Order are those that an order waits for when it runs alone.
 	Order int `json:"order,omitempty"`
 	// Holding are those from its first UPDATE until the commit that frees the row has returned.
 	Holding int `json:"holding_row,omitempty"`
 	// First are those of the service's first order, which opens connections and reads the schema.
 	First int `json:"first_order,omitempty"`
+	// HotCommitted are those between two commits while orders queue for a hot row. A declined order between the two adds
+	// HotDeclined.
+	HotCommitted int `json:"hot_row_committed,omitempty"`
+	HotDeclined  int `json:"hot_row_declined,omitempty"`
 }
 
 const (
@@ -24,16 +29,28 @@ const (
 )
 
 // countTrips runs the first orders of a service.
-func (o Options) countTrips(ctx context.Context, m Mode, placeNext func(context.Context) error) (trips Trips) {
-	delay := o.Network.SetDelay(countingDelay)
+func (m *measurement) countTrips(ctx context.Context) Trips {
+	delay := m.Network.SetDelay(countingDelay)
+	trips := m.countAlone(ctx)
+	if m.workload.hotRow && m.mode.holdsRows && m.workload.Callers >= hotCallers {
+		trips.HotCommitted, trips.HotDeclined = m.countHotRow(ctx)
+	}
+	m.Network.SetDelay(delay)
+	if ctx.Err() != nil { // checked last, so that watchInterrupt is never undone
+		m.Network.SetDelay(0)
+	}
+	return trips
+}
+
+func (m *measurement) countAlone(ctx context.Context) (trips Trips) {
 	for i := 0; i < countedOrders && ctx.Err() == nil; i++ {
-		hold := &rowHold{network: o.Network}
-		began := o.Network.Trips()
-		if placeNext(context.WithValue(ctx, rowHoldKey{}, hold)) != nil {
+		hold := &rowHold{network: m.Network}
+		began := m.Network.Trips()
+		if m.place(context.WithValue(ctx, rowHoldKey{}, hold), m.nextOrder(), 0) != nil {
 			continue
 		}
-		ended := o.Network.Trips()
-		if m.holdsRows && hold.locked {
+		ended := m.Network.Trips()
+		if m.mode.holdsRows && hold.locked {
 			hold.until = ended
 		}
 		if i == 0 {
@@ -42,10 +59,6 @@ func (o Options) countTrips(ctx context.Context, m Mode, placeNext func(context.
 			trips.Order, trips.Holding = ended-began, hold.until-hold.from
 		}
 		_ = sleep.For(ctx, 3*countingDelay) // for phase two
-	}
-	o.Network.SetDelay(delay)
-	if ctx.Err() != nil { // checked last, so that watchInterrupt is never undone
-		o.Network.SetDelay(0)
 	}
 	return trips
 }

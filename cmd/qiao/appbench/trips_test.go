@@ -33,6 +33,17 @@ func typedSale() Workload {
 	}
 }
 
+func behindANetwork(t *testing.T, server Server, workload string, modes ...string) Options {
+	o := tenOrders(t, server, workload)
+	o.Network = NewNetwork(0)
+	t.Cleanup(o.Network.Close)
+	coordinator, err := o.Network.Proxy("tcp", servertest.Start(t))
+	require.NoError(t, err)
+	o.Modes, err = Select(Modes(&client.Config{Addresses: []string{coordinator}, ApplicationID: "bench"}), modes)
+	require.NoError(t, err)
+	return o
+}
+
 func TestRoundTripsOfAnOrder(t *testing.T) {
 	want := map[string]map[string]Trips{
 		"mysql": {"none": {Order: 8, Holding: 3}, "at": {Order: 8, Holding: 7}, "xa": {Order: 12, Holding: 10}},
@@ -44,13 +55,8 @@ func TestRoundTripsOfAnOrder(t *testing.T) {
 			if database.name == "MySQL" { // where the DDL of other tests would make AT check its tables again
 				database.start = testenv.OwnMySQLServers()[1].Database
 			}
-			o := tenOrders(t, Server{database.driver, database.start(t)}, "hot-counter")
-			o.Workloads, o.Network = append(o.Workloads, typedSale()), NewNetwork(0)
-			defer o.Network.Close()
-			coordinator, err := o.Network.Proxy("tcp", servertest.Start(t))
-			require.NoError(t, err)
-			o.Modes, err = Select(Modes(&client.Config{Addresses: []string{coordinator}, ApplicationID: "bench"}), []string{"at", "none", "xa"})
-			require.NoError(t, err)
+			o := behindANetwork(t, Server{database.driver, database.start(t)}, "hot-counter", "at", "none", "xa")
+			o.Workloads = append(o.Workloads, typedSale())
 			o.Modes[1].Only = []string{"hot-counter"}
 			report, err := Run(t.Context(), o)
 			require.NoError(t, err)

@@ -16,6 +16,8 @@ type Workload struct {
 	// MaxOpenConns limits each pool, if it is positive.
 	MaxOpenConns int
 
+	// hotRow means that all orders change the same row, and that some are declined.
+	hotRow   bool
 	tables   []table
 	accounts []account
 	// counters are the declarations of the mode at-counter, for each database.
@@ -60,6 +62,7 @@ func Workloads() []Workload {
 		sale{items: 1, pause: call}.workload("hot-counter", "1 item, pause 5 ms"),
 		twoRows(),
 		shop(),
+		wide(),
 		tpcc("new-order", "TPC-C's New-Order, 1 % declined", newOrder),
 		tpcc("payment", "TPC-C's Payment", payment),
 		tpcc("tpcc", "New-Order and Payment in turn", newOrder, payment),

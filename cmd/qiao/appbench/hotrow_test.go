@@ -1,0 +1,46 @@
+package appbench
+
+import (
+	"os"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+func TestTripsBetweenCommits(t *testing.T) {
+	for name, test := range map[string]struct {
+		endings             []ending
+		committed, declined int
+	}{
+		"a slow commit":      {[]ending{{10, nil}, {17, nil}, {40, nil}, {47, nil}}, 7, 0},
+		"a declined order":   {[]ending{{10, nil}, {17, nil}, {45, ErrDeclined}, {54, nil}}, 7, 30},
+		"a failed order":     {[]ending{{10, nil}, {17, nil}, {45, os.ErrClosed}, {54, nil}}, 7, 0},
+		"two declined":       {[]ending{{10, nil}, {17, nil}, {45, ErrDeclined}, {75, ErrDeclined}, {84, nil}}, 7, 0},
+		"no pair of commits": {[]ending{{10, nil}, {45, ErrDeclined}, {54, nil}}, 0, 0},
+	} {
+		committed, declined := tripsBetweenCommits(test.endings)
+		assert.Equal(t, [2]int{test.committed, test.declined}, [2]int{committed, declined}, name)
+	}
+}
+
+// A busy machine adds to these counts, so the upper bounds are wide.
+func TestRoundTripsOnAHotRow(t *testing.T) {
+	for _, database := range databases[1:] {
+		t.Run(database.name, func(t *testing.T) {
+			t.Parallel()
+			o := behindANetwork(t, Server{database.driver, database.start(t)}, "flash-sale", "at", "xa")
+			o.Workloads[0].Callers = hotCallers
+			report, err := Run(t.Context(), o)
+			require.NoError(t, err)
+			require.NoError(t, report.Err())
+			t.Log("\n" + report.Markdown())
+			at, xa := report.Results[0].Trips, report.Results[1].Trips
+			assert.GreaterOrEqual(t, at.HotCommitted, 6)
+			assert.Greater(t, at.HotDeclined, at.HotCommitted)
+			assert.GreaterOrEqual(t, xa.HotCommitted, 5)
+			assert.Less(t, xa.HotCommitted, xa.Holding, "the next order has already queued in the database")
+			assert.Positive(t, xa.HotDeclined)
+		})
+	}
+}

@@ -1,0 +1,49 @@
+package appbench
+
+import (
+	"context"
+	"crypto/rand"
+	"net"
+	"syscall"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/stdlib"
+)
+
+// intercept returns a DSN, valid in this process until release, whose connections pass through wrap. That costs next to
+// nothing, whereas a proxy would add to the times that are measured. wrap is above TLS on PostgreSQL, and below it on MySQL.
+func (s Server) intercept(wrap func(net.Conn) net.Conn) (dsn string, release func(), err error) {
+	if s.Driver == "pgx" {
+		cfg, err := pgx.ParseConfig(s.DSN)
+		if err != nil {
+			return "", nil, errInvalidURL
+		}
+		cfg.AfterNetConnect = func(_ context.Context, _ *pgconn.Config, conn net.Conn) (net.Conn, error) { return wrap(conn), nil }
+		dsn = stdlib.RegisterConnConfig(cfg)
+		return dsn, func() { stdlib.UnregisterConnConfig(dsn) }, nil
+	}
+	cfg, err := mysql.ParseDSN(s.DSN)
+	if err != nil {
+		return "", nil, err
+	}
+	network := cfg.Net
+	cfg.Net += "-" + rand.Text()
+	mysql.RegisterDialContext(cfg.Net, func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return socket{wrap(conn), conn.(syscall.Conn)}, nil
+	})
+	return cfg.FormatDSN(), func() { mysql.DeregisterDialContext(cfg.Net) }, nil
+}
+
+// socket lets MySQL's driver check a pooled connection before its use, as it does in an application.
+type socket struct {
+	net.Conn
+	raw syscall.Conn
+}
+
+func (s socket) SyscallConn() (syscall.RawConn, error) { return s.raw.SyscallConn() }

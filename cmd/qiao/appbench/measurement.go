@@ -1,0 +1,188 @@
+package appbench
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"runtime/pprof"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/sleep"
+)
+
+// measurement is one workload in one mode, with databases and a service of its own.
+type measurement struct {
+	Options
+	mode     Mode
+	workload Workload
+
+	service  Service
+	books    books
+	cleanups []func() error
+	progress <-chan time.Time
+
+	// last is the id of the latest order, and costed how many orders the costs are for.
+	last   atomic.Int64
+	costed int64
+	costs  costs
+	tally  tally
+	result Result
+}
+
+func (o Options) newMeasurement(w Workload, mode Mode, database cpuClock) *measurement {
+	m := &measurement{Options: o, mode: mode, workload: w, progress: time.Tick(5 * time.Second)}
+	m.result = Result{Workload: w.Name, Mode: mode.Name, Callers: w.Callers, baseline: mode.Baseline}
+	m.tally = tally{result: &m.result, amounts: make([]int64, len(w.accounts))}
+	m.costs.database = database
+	return m
+}
+
+type step func(*measurement, context.Context) error
+
+// do runs a step under the measurement's name, for the profile and for an error.
+func (m *measurement) do(ctx context.Context, step step) (err error) {
+	pprof.Do(ctx, pprof.Labels("workload", m.workload.Name, "mode", m.mode.Name), func(ctx context.Context) {
+		err = step(m, ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("%s, %s: %w", m.workload.Name, m.mode.Name, err)
+	}
+	return nil
+}
+
+// open creates two databases with the workload's tables, and starts the service. Even if it fails, close must follow.
+func (m *measurement) open(ctx context.Context) error {
+	s := Setup{Driver: m.Server.Driver, Workload: m.workload}
+	for i := range s.DSN {
+		dsn, drop, err := m.Server.create(ctx)
+		if err != nil {
+			return err
+		}
+		s.DSN[i] = dsn
+		m.cleanups = append(m.cleanups, drop)
+	}
+	p, err := s.Open(sql.Open)
+	if err != nil {
+		return err
+	}
+	m.cleanups = append(m.cleanups, p.Close)
+	if err := p.populate(ctx, m.workload.tables); err != nil {
+		return err
+	}
+	m.books, err = openBooks(ctx, p, m.workload.accounts)
+	if err != nil {
+		return err
+	}
+	s.traffic = &m.costs.traffic
+	m.service, err = m.mode.Open(ctx, s)
+	if err != nil {
+		return err
+	}
+	m.cleanups = append(m.cleanups, m.service.Close)
+	return nil
+}
+
+func (m *measurement) close(context.Context) (err error) {
+	for _, cleanup := range slices.Backward(m.cleanups) {
+		err = errors.Join(err, cleanup())
+	}
+	return err
+}
+
+func (m *measurement) warmUp(ctx context.Context) error {
+	if m.Network != nil {
+		m.result.Trips = m.countTrips(ctx)
+	}
+	if m.Warmup > 0 {
+		m.drive(ctx, time.Now().Add(m.Warmup))
+	}
+	return m.settle(ctx)
+}
+
+// takeTurn begins and ends with nothing in flight, so that its costs are those of whole orders. The rate is timed once
+// the callers are under way.
+func (m *measurement) takeTurn(ctx context.Context) error {
+	first := m.last.Load()
+	err := m.costs.during(func() error {
+		length := max(m.Duration/time.Duration(m.Turns), time.Nanosecond)
+		m.tally.start(min(m.Warmup, length/5), length)
+		m.drive(ctx, m.tally.until)
+		return m.settle(ctx)
+	})
+	m.costed += m.last.Load() - first
+	return err
+}
+
+// settle waits for phase two. An interrupted run does so as well, so that it leaves nothing open at the coordinator.
+func (m *measurement) settle(ctx context.Context) error {
+	return errors.Join(m.books.awaitPhaseTwo(context.WithoutCancel(ctx), m.Settle), ctx.Err())
+}
+
+// conclude completes the result.
+func (m *measurement) conclude(ctx context.Context) (err error) {
+	r := &m.result
+	m.tally.finish()
+	m.costs.divide(r, m.costed, m.Network != nil)
+	if m.costs.databaseErr != nil {
+		fmt.Fprintf(m.Progress, "%s, %s: the database's CPU time is left out: %v\n", r.Workload, r.Mode, m.costs.databaseErr)
+	}
+	r.Discrepancies, r.UndoLeft, err = m.books.audit(context.WithoutCancel(ctx), m.tally.amounts, m.Settle)
+	r.Balanced = len(r.Discrepancies) == 0
+	return err
+}
+
+// drive runs the callers, who begin no order after until unless MinOrders needs it.
+func (m *measurement) drive(ctx context.Context, until time.Time) {
+	start, owed := time.Now(), m.MinOrders-m.last.Load()
+	var taken atomic.Int64
+	var callers sync.WaitGroup
+	for range m.workload.Callers {
+		callers.Go(func() {
+			for {
+				n, now := taken.Add(1)-1, time.Now()
+				due := now
+				if m.Rate > 0 {
+					due = start.Add(time.Duration(n) * time.Second / time.Duration(m.Rate))
+				}
+				over := n >= owed && !(now.Before(until) && due.Before(until))
+				if over || sleep.For(ctx, due.Sub(now)) != nil {
+					return
+				}
+				_ = m.place(ctx, m.nextOrder(), max(now.Sub(due), 0)) // the tally has it
+			}
+		})
+	}
+	done := make(chan struct{})
+	go func() {
+		callers.Wait()
+		close(done)
+	}()
+	for {
+		select {
+		case <-m.progress:
+			fmt.Fprintf(m.Progress, "%s, %s: %d orders so far\n", m.workload.Name, m.mode.Name, m.last.Load())
+		case <-done:
+			return
+		}
+	}
+}
+
+func (m *measurement) nextOrder() Order {
+	order := m.workload.order(m.last.Add(1))
+	order.Declined = order.Declined && !m.mode.Baseline
+	return order
+}
+
+// place runs an order and records its outcome. Its latency includes how long it has waited for a free caller.
+func (m *measurement) place(ctx context.Context, order Order, waited time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.Timeout)
+	defer cancel()
+	began := time.Now().Add(-waited)
+	err := m.service.Place(ctx, order)
+	m.tally.record(order, began, err)
+	return err
+}

@@ -1,0 +1,109 @@
+package appbench
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net"
+	"strings"
+	"sync/atomic"
+
+	"github.com/go-sql-driver/mysql"
+)
+
+// traffic counts what a service sends to its databases, on all connections.
+type traffic struct{ statements, prepares, bytes atomic.Int64 }
+
+// watch returns a DSN whose connections are counted, unless their traffic cannot be read.
+func (t *traffic) watch(s Server) (dsn string, release func(), err error) {
+	count := t.countPostgreSQL
+	switch s.Driver {
+	case "sqlite":
+		return s.DSN, func() {}, nil
+	case "mysql":
+		cfg, err := mysql.ParseDSN(s.DSN)
+		if err != nil || cfg.TLS != nil || strings.Contains(s.DSN, "compress=true") {
+			return s.DSN, func() {}, err
+		}
+		count = t.countMySQL
+	}
+	return s.intercept(func(conn net.Conn) net.Conn { return countedConn{conn, count} })
+}
+
+// countedConn relies on both drivers writing whole messages.
+type countedConn struct {
+	net.Conn
+	count func([]byte)
+}
+
+func (c countedConn) Write(data []byte) (int, error) {
+	c.count(data)
+	return c.Conn.Write(data)
+}
+
+// countMySQL counts as the server does in Questions, Com_stmt_prepare and Bytes_received, except that a quit is no statement.
+func (t *traffic) countMySQL(packet []byte) {
+	const sequence, command = 3, 4
+	const query, prepare, execute = 0x03, 0x16, 0x17
+	t.bytes.Add(int64(len(packet)))
+	if len(packet) <= command || packet[sequence] != 0 { // the login, or the rest of a command
+		return
+	}
+	switch packet[command] {
+	case query:
+		t.countText(packet[command+1:], true)
+	case prepare:
+		t.prepares.Add(1)
+	case execute:
+		t.statements.Add(1)
+	}
+}
+
+func (t *traffic) countPostgreSQL(messages []byte) {
+	const header, startup, query, parse, execute = 5, 0, 'Q', 'P', 'E'
+	t.bytes.Add(int64(len(messages)))
+	for len(messages) >= header && messages[0] != startup {
+		end := min(1+int(binary.BigEndian.Uint32(messages[1:])), len(messages))
+		switch messages[0] {
+		case query:
+			t.countText(messages[header:end], false)
+		case parse:
+			t.prepares.Add(1)
+		case execute:
+			t.statements.Add(1)
+		}
+		messages = messages[end:]
+	}
+}
+
+// countText counts the statements of a text. Package sqlparse would add its allocations to those that are measured.
+func (t *traffic) countText(text []byte, backslashEscapes bool) {
+	for {
+		text = bytes.TrimLeft(text, "; \t\r\n\x00")
+		if len(text) == 0 {
+			return
+		}
+		t.statements.Add(1)
+		if bytes.HasPrefix(text, []byte("PREPARE ")) && !bytes.HasPrefix(text, []byte("PREPARE TRANSACTION ")) {
+			t.prepares.Add(1)
+		}
+		text = afterStatement(text, backslashEscapes)
+	}
+}
+
+// afterStatement returns what follows the first semicolon outside of quotes.
+func afterStatement(text []byte, backslashEscapes bool) []byte {
+	var quote byte
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case quote == 0 && c == ';':
+			return text[i+1:]
+		case quote == 0 && (c == '\'' || c == '"' || c == '`'):
+			quote = c
+		case quote != 0 && c == quote:
+			quote = 0
+		case quote != 0 && c == '\\' && backslashEscapes:
+			i++
+		}
+	}
+	return nil
+}
