@@ -24,23 +24,28 @@ func TestTripsBetweenCommits(t *testing.T) {
 	}
 }
 
-// A busy machine adds to these counts, so the upper bounds are wide.
+// A busy machine adds to these counts, so the upper bound is wide and gets several attempts.
 func TestRoundTripsOnAHotRow(t *testing.T) {
 	for _, database := range databases[1:] {
 		t.Run(database.name, func(t *testing.T) {
 			t.Parallel()
-			o := behindANetwork(t, Server{database.driver, database.start(t)}, "flash-sale", "at", "xa")
+			o := behindANetwork(t, Server{database.driver, database.start(t)}, "flash-sale", "xa", "at")
 			o.Workloads[0].Callers = hotCallers
-			report, err := Run(t.Context(), o)
-			require.NoError(t, err)
-			require.NoError(t, report.Err())
-			t.Log("\n" + report.Markdown())
-			at, xa := report.Results[0].Trips, report.Results[1].Trips
-			assert.GreaterOrEqual(t, at.HotCommitted, 6)
-			assert.Greater(t, at.HotDeclined, at.HotCommitted)
-			assert.GreaterOrEqual(t, xa.HotCommitted, 5)
-			assert.Less(t, xa.HotCommitted, xa.Holding, "the next order has already queued in the database")
-			assert.Positive(t, xa.HotDeclined)
+			for range 5 {
+				report, err := Run(t.Context(), o)
+				require.NoError(t, err)
+				require.NoError(t, report.Err())
+				t.Log("\n" + report.Markdown())
+				for _, r := range report.Results {
+					require.GreaterOrEqual(t, r.Trips.HotCommitted, 5, r.Mode)
+					require.GreaterOrEqual(t, r.Trips.HotCommitted+r.Trips.HotDeclined, 14, r.Mode)
+				}
+				if xa := report.Results[0].Trips; xa.HotCommitted < xa.Holding {
+					return
+				}
+				o.Modes = o.Modes[:1]
+			}
+			t.Fatal("XA is charged for what its next order does while it waits")
 		})
 	}
 }

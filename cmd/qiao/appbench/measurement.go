@@ -104,12 +104,12 @@ func (m *measurement) warmUp(ctx context.Context) error {
 }
 
 // takeTurn begins and ends with nothing in flight, so that its costs are those of whole orders. The rate is timed once
-// the callers are under way.
+// the first orders have ended, or a short turn would understate that of a slow mode.
 func (m *measurement) takeTurn(ctx context.Context) error {
 	first := m.last.Load()
 	err := m.costs.during(func() error {
 		length := max(m.Duration/time.Duration(m.Turns), time.Nanosecond)
-		m.tally.start(min(m.Warmup, length/5), length)
+		m.tally.start(min(m.Warmup, 2*m.tally.meanLatency()), length)
 		m.drive(ctx, m.tally.until)
 		return m.settle(ctx)
 	})

@@ -36,21 +36,21 @@ func TestModesTakeTurnsAtAFixedRate(t *testing.T) {
 		var sequence []string
 		mode := func(name string) Mode {
 			return fakeMode(name, func() {
-				time.Sleep(120 * time.Millisecond) // longer than the distance of two orders
+				time.Sleep(1210 * time.Millisecond) // a large part of a turn
 				mu.Lock()
 				defer mu.Unlock()
 				sequence = append(sequence, name)
 			})
 		}
-		o := atTwentyASecond(t, 8, mode("a"), mode("b"))
-		o.Turns, o.Warmup = 2, time.Second
+		o := atTwentyASecond(t, 32, mode("a"), mode("b"))
+		o.Turns, o.Warmup = 2, 3*time.Second
 		report, err := Run(t.Context(), o)
 		require.NoError(t, err)
 		require.Equal(t, []string{"a", "b", "a", "b", "a", "b"}, slices.Compact(sequence), "a warm-up and two turns")
 		require.Len(t, report.Results, 2)
 		for _, r := range report.Results {
 			require.InDelta(t, 20, r.Rate, 0.01)
-			require.InDelta(t, 120, *r.P99, 0.01)
+			require.InDelta(t, 1210, *r.P99, 0.01)
 		}
 	})
 }

@@ -25,6 +25,8 @@ type tally struct {
 	amounts   []int64
 	timed     int
 	latencies []time.Duration
+	// spent is the time of all orders.
+	spent time.Duration
 }
 
 // start begins a turn.
@@ -38,6 +40,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 	now := time.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.spent += now.Sub(began)
 	r := t.result
 	switch {
 	case err == nil:
@@ -62,6 +65,11 @@ func (t *tally) record(o Order, began time.Time, err error) {
 			r.Failures = append(r.Failures, Failure{Cause: cause, Count: 1, Example: err.Error()})
 		}
 	}
+}
+
+func (t *tally) meanLatency() time.Duration {
+	r := t.result
+	return t.spent / time.Duration(max(r.Committed+r.Declined+r.Failed, 1))
 }
 
 // isDeclined compares the texts, since errors.Is would also match if the rollback had failed.
