@@ -37,13 +37,16 @@ func (b branches) ReserveLocks(ctx context.Context, r rm.Reservation) error {
 	for left := max(r.Wait, 0); ; {
 		question.keptFor = min(left, maxReservationWait)
 		question.wait = ext.MillisOf(question.keptFor)
-		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared, Groups: r.Groups}.Head()
+		question.head = ext.Reserve{Holder: r.Holder, Wait: question.wait, Shared: r.Shared, Groups: r.Groups, Counters: r.Counters}.Head()
 		asked := time.Now()
 		answer, err := b.call(ctx, op, question)
 		if err != nil {
 			return err
 		}
 		result, err := expect[*protocol.GlobalLockQueryResult](answer.Message, op, rm.ErrRefused)
+		if r.Waited != nil && ext.ParseTurn(answer.Head).Waited {
+			*r.Waited = true
+		}
 		if err != nil || result.Lockable {
 			return err
 		}

@@ -22,6 +22,7 @@ const (
 	HeadCompared     = "qiao-compared"
 	HeadConflict     = "qiao-conflict"
 	HeadCount        = "qiao-count"
+	HeadCounters     = "qiao-counters"
 	HeadDatabases    = "qiao-databases"
 	HeadDeadlock     = "qiao-deadlock"
 	HeadDecided      = "qiao-decided"
@@ -65,6 +66,7 @@ const (
 	HeadUndelivered  = "qiao-undelivered"
 	HeadUnnamed      = "qiao-unnamed"
 	HeadWait         = "qiao-wait"
+	HeadWaited       = "qiao-waited"
 	HeadXAFailure    = "qiao-xa-failure"
 )
 

@@ -22,6 +22,11 @@ type Reservation struct {
 	// Shared and Groups are as in a Registration. Holders that share a row have their turns at the same time.
 	Shared int
 	Groups protocol.LockGroups
+	// Counters is advice that the coordinator shows with its hot rows: the declaration that would let the caller's
+	// statement share them, such as "stock.n".
+	Counters string
+	// Waited, if not nil, is set to true if the coordinator says that the turn came only after a wait.
+	Waited *bool
 }
 
 // LockReserver is implemented by Coordinators that let writers queue for rows. A reservation only orders the writers:

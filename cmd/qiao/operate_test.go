@@ -294,7 +294,10 @@ func TestACommandAsksANodeWithoutALeader(t *testing.T) {
 func TestTopShowsRates(t *testing.T) {
 	t.Parallel()
 	now := time.Now()
-	hot := []operator.HotRow{{Resource: "db", Table: "stock", Key: "7", Conflicts: 4, WaitedMillis: 100}}
+	hot := []operator.HotRow{
+		{Resource: "db", Table: "stock", Key: "7", Conflicts: 4, WaitedMillis: 100, Counters: "stock.n\x1b", CounterCondition: "Only if: this. And that."},
+		{Resource: "db", Table: "seat", Key: "1", Conflicts: 1},
+	}
 	v := view{last: operator.Overview{Now: now, Begun: 10, Started: now}}
 	out, err := command("top", "--server", answering(t, map[string]any{
 		"/api/v2/overview":                         operator.Overview{Ready: "ok", Now: now, Open: 3, HotRows: hot},
@@ -303,6 +306,9 @@ func TestTopShowsRates(t *testing.T) {
 	require.NoError(t, err)
 	assert.Regexp(t, `open transactions +3 `, out)
 	assert.Regexp(t, `stock:7 +4 +25ms +db`, out)
+	assert.Contains(t, out, `to share stock:7, add "stock.n\x1b" to Config.Counters`)
+	assert.Contains(t, out, "  Only if:\n  this.\n  And that.\n")
+	assert.NotContains(t, out, "to share seat")
 	var rates strings.Builder
 	v.rates(&rates, &operator.Overview{Now: now.Add(2 * time.Second), Begun: 15, Started: now})
 	assert.Contains(t, rates.String(), "2.5\tbegun")

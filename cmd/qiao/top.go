@@ -198,11 +198,27 @@ func printHotRows(out io.Writer, rows []operator.HotRow) {
 		return
 	}
 	fmt.Fprintln(out, "CONTENDED ROW\tCONFLICTS\tMEAN WAIT\tRESOURCE")
-	for _, r := range rows[:min(len(rows), 5)] {
+	rows = rows[:min(len(rows), 5)]
+	for _, r := range rows {
 		mean := time.Duration(r.WaitedMillis/max(r.Conflicts, 1)) * time.Millisecond
 		fmt.Fprintf(out, "%s\t%d\t%s\t%s\n", display.Escape(r.Table+":"+r.Key), r.Conflicts, mean, display.Escape(r.Resource))
 	}
+	printCounterAdvice(out, rows)
 	fmt.Fprintln(out)
+}
+
+func printCounterAdvice(out io.Writer, rows []operator.HotRow) {
+	var condition string
+	for _, r := range rows {
+		if r.Counters != "" {
+			fmt.Fprintf(out, "to share %s, add \"%s\" to Config.Counters (docs/counters.md)\n", display.Escape(r.Table+":"+r.Key), display.Escape(r.Counters))
+			condition = r.CounterCondition
+		}
+	}
+	// A terminal's view cuts long lines, so each clause gets its own.
+	for clause := range strings.Lines(strings.NewReplacer(". ", ".\n", ": ", ":\n", ", and ", ",\nand ").Replace(display.Escape(condition))) {
+		fmt.Fprintln(out, " ", strings.TrimSpace(clause))
+	}
 }
 
 // rates are the differences to the view before.

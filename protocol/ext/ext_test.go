@@ -96,7 +96,10 @@ var examples = []example{
 	golden(ParseClaim, Claim{"d1", "m7"}, "qiao-delivery=d1&qiao-request=m7"),
 	golden(ParseRelease, Release{protocol.ReleaseHolder, "k1"}, "qiao-release=holder&qiao-reserve=k1"),
 	golden(ParseRelease, Release{Scope: protocol.ReleaseTransaction}, "qiao-release=transaction&qiao-reserve="),
-	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8, "16:sold"}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8&qiao-lock-groups=16:sold"),
+	golden(ParseReserve, Reserve{"k1", Millis{5000, true}, 8, "16:sold", ""}, "qiao-reserve=k1&qiao-wait=5000&qiao-shared=8&qiao-lock-groups=16:sold"),
+	golden(ParseReserve, Reserve{Holder: "k1", Counters: "stock.n, stock.sold up"}, "qiao-reserve=k1&qiao-counters=stock.n, stock.sold up"),
+	golden(ParseTurn, Turn{true}, "qiao-waited=1"),
+	golden(ParseTurn, Turn{}, ""),
 	golden(ParseCheckDecided, CheckDecided{Cursor: 42, Shared: 8}, "qiao-decided=42&qiao-wait=0&qiao-shared=8"),
 	golden(ParseDecided, Decided{42, 1500 * time.Microsecond}, "qiao-decided=42&qiao-clean-for=1500"),
 	golden(zero, CheckTables{}, "qiao-tables=1"),
@@ -234,7 +237,7 @@ func TestTheHotPathAllocatesOnlyItsMaps(t *testing.T) {
 	oneMap := testing.AllocsPerRun(10, func() { sink = Head{"k": "v"} })
 	assert.Equal(t, 3*oneMap, testing.AllocsPerRun(10, func() {
 		sink = Register{"k", MillisOf(0), 8, ""}.Head()
-		sink = Reserve{"k", MillisOf(0), 8, ""}.Head()
+		sink = Reserve{"k", MillisOf(0), 8, "", ""}.Head()
 		sink = Outcome{Status: protocol.StatusCommitted}.Head()
 	}))
 }

@@ -97,18 +97,50 @@ type Reserve struct {
 	Shared int `head:"qiao-shared"`
 	// As in Register.
 	Groups protocol.LockGroups `head:"qiao-lock-groups"`
+	// Advice for people: the counters whose declaration would let the statement share these rows, as in
+	// `stock.n, stock.sold up`. If the request waits or is refused, a node that can share locks shows it with the hot row
+	// for up to two minutes. It is not stored, and is ignored beyond 256 bytes. Send it only for rows that were contended lately.
+	Counters string `head:"qiao-counters"`
+}
+
+// maxCounters bounds Reserve.Counters. A part of it would be wrong advice.
+const maxCounters = 256
+
+// CounterCondition goes with each advice to declare a counter.
+const CounterCondition = "A counter is safe only if no code acts on the value that it reads back, as for order numbers or a running balance: " +
+	"plain reads and RETURNING include the pending changes of others. Test limits in the UPDATE's WHERE, and read a row FOR UPDATE before you save it. " +
+	"Declare the same counters in all Go services that change the table."
+
+func boundedCounters(text string) string {
+	if len(text) > maxCounters {
+		return ""
+	}
+	return text
 }
 
 // Head encodes e.
 func (e Reserve) Head() Head {
-	return put(Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head(), protocol.HeadReserve, e.Holder)
+	return put(Register{Wait: e.Wait, Shared: e.Shared, Groups: e.Groups}.Head(),
+		protocol.HeadReserve, e.Holder, protocol.HeadCounters, boundedCounters(e.Counters))
 }
 
 // ParseReserve decodes h.
 func ParseReserve(h Head) Reserve {
 	r := ParseRegister(h)
-	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared, r.Groups}
+	return Reserve{h[protocol.HeadReserve], r.Wait, r.Shared, r.Groups, boundedCounters(h[protocol.HeadCounters])}
 }
+
+// Turn is on the lockable answer to Reserve.
+type Turn struct {
+	// The request had to wait, so its rows are contended.
+	Waited bool `head:"qiao-waited"`
+}
+
+// Head encodes e.
+func (e Turn) Head() Head { return put(nil, protocol.HeadWaited, flagText(e.Waited)) }
+
+// ParseTurn decodes h.
+func ParseTurn(h Head) Turn { return Turn{h[protocol.HeadWaited] != ""} }
 
 // CheckTables has the flag `qiao-tables`, and a lock key of tables without rows, such as `t1:;t2:;`. The answer counts
 // only if it has the same flag. It is lockable unless another transaction holds any row of the tables, which a

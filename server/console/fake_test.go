@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
 )
 
@@ -230,8 +231,12 @@ func (f *fake) overview() operator.Overview {
 			{Address: "192.168.10.6:8091", Role: "follower"},
 			{Address: "192.168.10.7:8091", Role: "follower", Problem: "it has not answered for 2 min: " + wild},
 		},
-		HotRows: []operator.HotRow{{Resource: "jdbc:mysql://stock-db:3306/stock", Table: "stock", Key: "1042", Conflicts: 310, WaitedMillis: 74_000}, {Resource: markup, Table: wild, Key: wild, Conflicts: 1}},
-		Away:    []operator.Away{{Resource: "jdbc:mysql://stock-db:3306/stock", Since: f.ago(11 * time.Minute), Transactions: 1, XID: away, Reason: "no client of it is connected; stock-service was the last, until 11 min ago"}, {Resource: wild, Since: f.ago(time.Minute), Transactions: 1, XID: hostile, Reason: wild}},
+		HotRows: []operator.HotRow{
+			{Resource: "jdbc:mysql://stock-db:3306/stock", Table: "stock", Key: "1042", Conflicts: 310, WaitedMillis: 74_000, Counters: "stock.n, stock.sold up", CounterCondition: ext.CounterCondition},
+			{Resource: "jdbc:mysql://seat-db:3306/seat", Table: "seat", Key: "12", Conflicts: 9, WaitedMillis: 800},
+			{Resource: markup, Table: wild, Key: wild, Conflicts: 1, Counters: wild},
+		},
+		Away: []operator.Away{{Resource: "jdbc:mysql://stock-db:3306/stock", Since: f.ago(11 * time.Minute), Transactions: 1, XID: away, Reason: "no client of it is connected; stock-service was the last, until 11 min ago"}, {Resource: wild, Since: f.ago(time.Minute), Transactions: 1, XID: hostile, Reason: wild}},
 	}
 	if len(f.open) > 0 {
 		o.Oldest = &f.open[0].Transaction

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/server/operator"
 	"github.com/qiao-tx/qiao/storage"
 )
@@ -26,6 +27,9 @@ type contention struct {
 	conflicts, millis int64
 	// weight falls when other rows find no place, and the row leaves at 0.
 	weight int64
+	// counters is the advice that most requests had, if one has a majority, and lead is its count in that vote.
+	counters string
+	lead     int64
 }
 
 func (h *hotRows) advance(now int64) {
@@ -65,15 +69,34 @@ func (h *hotRows) add(row storage.RowKey, since, now int64) {
 	}
 }
 
+// advise follows add. Debits and credits of a row give opposite advice, so it takes the Boyer-Moore majority vote.
+func (h *hotRows) advise(row storage.RowKey, counters string) {
+	switch one := h.current[row]; {
+	case one == nil || counters == "":
+	case one.counters == counters:
+		one.lead++
+	case one.lead > 0:
+		one.lead--
+	default:
+		one.counters = strings.Clone(counters) // it shares its memory with the request's frame
+		one.lead = 1
+	}
+}
+
 func (l *lockWaits) hotRows(now int64) (rows []operator.HotRow) {
 	l.mu.Lock()
 	l.hot.advance(now)
 	for _, period := range []map[storage.RowKey]*contention{l.hot.previous, l.hot.current} {
 		for row, one := range period {
 			resource, table, key := row.Split()
-			rows = append(rows, operator.HotRow{
+			hot := operator.HotRow{
 				Resource: protocol.HideCredentials(resource), Table: table, Key: key, Conflicts: one.conflicts, WaitedMillis: one.millis,
-			})
+			}
+			if one.counters != "" {
+				hot.Counters = one.counters
+				hot.CounterCondition = ext.CounterCondition
+			}
+			rows = append(rows, hot)
 		}
 	}
 	l.mu.Unlock()

@@ -20,6 +20,9 @@ type lockRequest struct {
 	// queued is set if it is tried from the queue or on the fast path. Only the goroutine that tries it may use the field.
 	queued bool
 	fast   fastState
+	// counters is the advice of a reservation, and waited is set before one is granted after a wait.
+	counters string
+	waited   bool
 }
 
 // lockRequester is who made a lockRequest.
@@ -145,7 +148,7 @@ func (r *lockRequest) grant() {
 }
 
 func (r *lockRequest) answerGranted() {
-	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, nil)
+	r.reply(&protocol.GlobalLockQueryResult{TxResult: protocol.OK(), Lockable: true}, ext.Turn{Waited: r.waited}.Head())
 }
 
 // leave ends a try that was answered without a conflict or a grant.

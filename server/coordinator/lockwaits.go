@@ -55,7 +55,7 @@ func (l *lockWaits) stepAndUnlock(event lockqueue.Event) {
 		case lockqueue.Exit:
 			l.fast.dequeued(e.Waiter)
 		case lockqueue.Waited:
-			l.hot.add(e.Row, e.Waiter.Since, l.c.nowMillis())
+			l.countWait(e.Waiter, e.Row)
 		case lockqueue.Refuse:
 			l.countRefusal(e.Waiter, e.Held)
 		}
@@ -78,6 +78,14 @@ func (l *lockWaits) makeWay(w *lockqueue.Waiter) {
 	l.promoteOwners(w.Rows, 1)
 }
 
+func (l *lockWaits) countWait(w *lockqueue.Waiter, row storage.RowKey) {
+	l.hot.add(row, w.Since, l.c.nowMillis())
+	if w.Kind == lockqueue.Reservation {
+		requestOf(w).waited = true
+		l.hot.advise(row, requestOf(w).counters)
+	}
+}
+
 func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
 	if w.Kind == lockqueue.Reservation && w.Since == 0 { // it only probes, and waits with its next request
 		return
@@ -85,6 +93,9 @@ func (l *lockWaits) countRefusal(w *lockqueue.Waiter, held *storage.LockHeld) {
 	now := l.c.nowMillis()
 	l.blockers.refused(held, now)
 	l.hot.add(held.Key, w.Since, now)
+	if w.Kind == lockqueue.Reservation {
+		l.hot.advise(held.Key, requestOf(w).counters)
+	}
 }
 
 func (l *lockWaits) carryOut(e *lockqueue.Effect) {

@@ -70,6 +70,9 @@ func (c *Coordinator) reserveHere(from Caller, m *protocol.GlobalLockQuery, more
 	r.XID = cmp.Or(m.XID, r.Holder) // outside of a global transaction, the local one stands for it
 	r.waitFor(more.Wait.N)
 	r.asker = r
+	if more.Counters != "" && storage.SharesLocks(c.cfg.Store) {
+		r.counters = more.Counters
+	}
 	r.share(c.sharing(m.LockKey, more.Shared, more.Groups))
 	r.start(true)
 }

@@ -14,6 +14,10 @@ type HotRow struct {
 	Conflicts int64 `json:"conflicts"`
 	// WaitedMillis is how long they waited at the coordinator, in all.
 	WaitedMillis int64 `json:"waitedMillis"`
+	// Counters is what the services whose statements wait could add to Config.Counters to share the row, such as "stock.n".
+	Counters string `json:"counters,omitempty"`
+	// CounterCondition says when it is safe to declare the Counters, which Qiao cannot check.
+	CounterCondition string `json:"counterCondition,omitempty"`
 }
 
 // maxHotRows is how many rows Hottest returns.
@@ -27,6 +31,8 @@ func Hottest(rows []HotRow) (sums []HotRow) {
 		if i, known := index[name]; known {
 			sums[i].Conflicts += row.Conflicts
 			sums[i].WaitedMillis += row.WaitedMillis
+			sums[i].Counters = cmp.Or(sums[i].Counters, row.Counters)
+			sums[i].CounterCondition = cmp.Or(sums[i].CounterCondition, row.CounterCondition)
 		} else {
 			index[name], sums = len(sums), append(sums, row)
 		}

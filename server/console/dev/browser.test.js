@@ -123,6 +123,21 @@ test("no page is wider than a screen of 400 pixels, and its dark colours can be 
   }
 });
 
+test("a hot row names its possible counter, with the server's condition", async (t) => {
+  const page = await open(t, all.locks);
+  const rows = page.getByRole("table", { name: "Most contended rows" }).getByRole("row");
+  /** @param {string} name */
+  const advice = (name) => rows.filter({ hasText: name }).getByRole("cell").last().innerText();
+  assert.equal(await advice("stock:1042"), "stock.n, stock.sold up");
+  assert.equal(await advice("seat:12"), "");
+  assert.match(await advice("<img"), /^<img src=x/);
+  const condition = await page.evaluate("fetch('/api/v2/overview').then((r) => r.json()).then((o) => o.hotRows[0].counterCondition)");
+  await page.getByText(String(condition), { exact: true }).waitFor();
+
+  const chinese = await open(t, all.locks, { locale: "zh-CN" });
+  await chinese.getByText("例如生成订单号").waitFor();
+});
+
 test("a finished order is explained from its number, and nothing is invented where only the outcome is left", async (t) => {
   const page = await open(t, all.transactions);
   await page.getByLabel("Business key or part of a name").fill("order-900");

@@ -16,7 +16,8 @@ export const locks = {
   },
   show: ({ waits, locks: held }, { route, seen }) => [
     section(t("waits"), waits.length === 0 ? empty(t("noWaits")) : [picture(waits), waitTable(waits)]),
-    seen.hotRows && section(t("hotRows"), h("p", { class: "quiet" }, t("hotRowsHint")), hotTable(seen.hotRows)),
+    seen.hotRows && section(t("hotRows"), h("p", { class: "quiet" }, t("hotRowsHint")), hotTable(seen.hotRows),
+      seen.hotRows.some((r) => r.counters) && [h("p", null, t("counterHint")), h("p", null, t("counterCondition"))]),
     section(t("lockedRows"),
       filterForm(route, field(route, "table", t("table")), field(route, "key", t("key")), field(route, "resource", t("resource")), field(route, "xid", t("xid"))),
       held.items.length > 0 ? lockTable(held.items) : empty(Object.keys(route.query).length > 0 ? t("noLockedRowsFiltered") : t("noLockedRows")),
@@ -39,6 +40,7 @@ const hotTable = (rows) =>
     { title: t("row"), cell: (r) => [h("code", null, text(`${r.table}:${r.key}`)), h("div", { class: "quiet" }, text(r.resource))] },
     { title: t("rowConflicts"), class: "number", cell: (r) => number(r.conflicts) },
     { title: t("meanWait"), class: "number", cell: (r) => number(Math.round(r.waitedMillis / r.conflicts)) },
+    { title: t("possibleCounter"), cell: (r) => r.counters && h("code", null, text(r.counters)) },
   ], rows, (r) => `${r.resource} ${r.table} ${r.key}`);
 
 /** @param {operator.Lock[]} held */
