@@ -33,7 +33,9 @@ func newExplainCommand() *cobra.Command {
 		Long: `explain plans one statement as AT does in a global transaction, without running it.
 It reads the database's catalogue, changes nothing, and needs no coordinator. Connect
 as the service does, since privileges matter. It exits with 1 if AT would refuse the
-statement. Its notes name refusals that depend on the rows, as far as the schema shows them.`,
+statement. Its notes name refusals that depend on the rows, as far as the schema shows them.
+If a counter would let the statement share a hot row, it names the counter, and says
+when that is safe. Give the real arguments: an amount's sign decides the direction.`,
 		Example: `  qiao explain --dsn 'app:secret@tcp(127.0.0.1:3306)/shop' 'UPDATE stock SET n = n - ? WHERE id = ?' 2 4711
   qiao explain --dsn 'postgres://app:secret@127.0.0.1/shop' --json 'DELETE FROM orders WHERE id = $1'
   qiao explain --dsn shop.db "INSERT INTO paid VALUES (1, 20)"`,
@@ -160,6 +162,9 @@ func printExplanation(out io.Writer, e at.Explanation) error {
 	section("locks", e.Locks...)
 	section("round trips", e.RoundTrips...)
 	section("notes", e.Notes...)
+	if e.Counters != "" {
+		section("hot rows", `if its rows are contended, add "`+e.Counters+`" to Config.Counters to share them (docs/counters.md)`, e.CounterCondition)
+	}
 	_, err := io.WriteString(out, b.String())
 	return err
 }

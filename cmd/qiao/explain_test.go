@@ -27,6 +27,7 @@ func TestExplain(t *testing.T) {
 	out, err := command("explain", "--dsn", file, "UPDATE stock SET n = ? WHERE id = ?", "2", "7")
 	require.NoError(t, err)
 	assert.Regexp(t, `(?s)^plan +images\n.*locks +stock:7\nround trips +1\. BEGIN.*COMMIT`, out)
+	assert.NotContains(t, out, "hot rows")
 
 	out, err = command("explain", "--dsn", file, "--json", "DELETE FROM paid")
 	require.ErrorContains(t, err, "no primary key")
@@ -38,6 +39,10 @@ func TestExplain(t *testing.T) {
 	out, err = command("explain", "-h")
 	require.NoError(t, err)
 	assert.Contains(t, out, "Usage:")
+
+	out, err = command("explain", "--dsn", file, "UPDATE stock SET n = n + ? WHERE id = 7", "-2")
+	require.NoError(t, err)
+	assert.Regexp(t, `hot rows +if its rows are contended, add "stock.n" to Config.Counters.*\n +A counter is safe only if no code acts on`, out)
 
 	target := servertest.Start(t)
 	for set, want := range map[string]string{

@@ -32,10 +32,7 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 		if !isCounter(t, column) || len(deltas) == 0 || !strings.EqualFold(deltas[0].Column, column) {
 			return "it also assigns " + column
 		}
-		amount, err := strconv.ParseFloat(given(deltas[0].Amount), 64)
-		if deltas[0].Minus {
-			amount = -amount
-		}
+		amount, err := signedAmount(deltas[0], given)
 		switch up := rises(t, column); {
 		case up && (err != nil || amount < 0):
 			return "it does not add a positive amount to " + column + ", which is declared up"
@@ -55,6 +52,15 @@ func Fallback(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value
 		}
 	}
 	return ""
+}
+
+// signedAmount is negative if the delta lowers its column.
+func signedAmount(d sqlparse.Delta, given func(sqlparse.Value) string) (float64, error) {
+	amount, err := strconv.ParseFloat(given(d.Amount), 64)
+	if d.Minus {
+		amount = -amount
+	}
+	return amount, err
 }
 
 // Threshold reports whether an UPDATE is for rows whose counters have reached a limit, as with WHERE n <= 0. If it

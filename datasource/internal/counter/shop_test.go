@@ -25,6 +25,7 @@ import (
 // shop is a database whose table stock has the counters n and m, and a coordinator.
 type shop struct {
 	*testing.T
+	address   string
 	client    *client.Client
 	cfg       datasource.Config
 	db, plain *sql.DB
@@ -48,8 +49,9 @@ func sqliteFile(t testing.TB) string {
 
 func newShop(t *testing.T, driver, dsn string) *shop {
 	s := &shop{T: t, cfg: datasource.Config{Driver: driver, DSN: dsn, Counters: "stock.n, STOCK.m", LockWait: time.Minute}}
+	s.address = servertest.Start(t)
 	var err error
-	s.client, err = client.Open(t.Context(), client.Config{Addresses: []string{servertest.Start(t)}, ApplicationID: "shop"})
+	s.client, err = client.Open(t.Context(), client.Config{Addresses: []string{s.address}, ApplicationID: "shop"})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, s.client.Close(context.Background())) })
 	s.plain, err = sql.Open(driver, dsn)

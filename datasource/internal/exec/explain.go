@@ -9,11 +9,13 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/strategy"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // Explanation describes how a statement would run in a global transaction.
@@ -31,6 +33,10 @@ type Explanation struct {
 	// a single row to which nothing refers.
 	RoundTrips []string `json:"roundTrips,omitempty"`
 	Notes      []string `json:"notes,omitempty"`
+	// Counters is what Config.Counters lacks for the statement to share its rows, and CounterCondition says when adding it
+	// is safe. Both are empty if it shares them already, or if no declaration would let it.
+	Counters         string `json:"counters,omitempty"`
+	CounterCondition string `json:"counterCondition,omitempty"`
 }
 
 // Explain plans a statement without running it. It reads the catalogue only. The arguments may be left out.
@@ -103,7 +109,22 @@ func (c *Conn) explain(ctx context.Context, query string, args []any) (e Explana
 	if s.Threshold() {
 		e.Notes = append(e.Notes, "it waits for pending changes of counters only if it matches their row")
 	}
+	c.adviseCounters(ctx, s.Plan, &e)
 	return e, err
+}
+
+func (c *Conn) adviseCounters(ctx context.Context, p plan.Plan, e *Explanation) {
+	advice := p.CounterAdvice()
+	if advice == "" {
+		return
+	}
+	switch allowed, err := rowlock.TableAllows(ctx, c.session.Catalog(), c.dialect.ID(), p.Targets[0].Table, advice); {
+	case err != nil:
+		e.Notes = append(e.Notes, "it is unknown whether a counter would let it share its rows: "+err.Error())
+	case allowed:
+		e.Counters = advice
+		e.CounterCondition = ext.CounterCondition
+	}
 }
 
 // hiddenWrites describes the functions that may change rows when a text uses the objects that it names.

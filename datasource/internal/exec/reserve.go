@@ -12,6 +12,7 @@ import (
 // keys are unknown, run at once and reserve their rows afterwards. Others may speculate.
 func (s *statement) reserveAndRun(ctx context.Context) error {
 	l := &s.tx.locks
+	l.SetPlan(&s.step.Plan)
 	st := s.step.Statement
 	skipsLocked := st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.SkipLocked
 	if !l.Queues() || s.tx.state.Implicit() || !s.step.TouchesRows() || !s.tx.conn.caps.RowLocks || skipsLocked {

@@ -12,7 +12,7 @@ func (p Plan) Debit() (ok bool, fallback string) {
 	for _, t := range p.Targets {
 		switch {
 		case len(t.Table.Counters) == 0 || p.LocksOnly:
-		case t.View != nil || p.Statement.Joined != nil || p.Strategy == WritableCTE:
+		case p.indirect(t):
 			return false, "it goes through a view, a join or a WITH clause"
 		default:
 			fallback = counter.Fallback(t.Table, t.Statement, p.givenText)
@@ -20,6 +20,19 @@ func (p Plan) Debit() (ok bool, fallback string) {
 		}
 	}
 	return false, ""
+}
+
+// indirect reports whether the statement changes the target in a way that is never a debit.
+func (p Plan) indirect(t Target) bool {
+	return t.View != nil || p.Statement.Joined != nil || p.Strategy == WritableCTE
+}
+
+// CounterAdvice is counter.Advice for the statement's only target.
+func (p Plan) CounterAdvice() string {
+	if len(p.Targets) != 1 || p.LocksOnly || p.indirect(p.Targets[0]) {
+		return ""
+	}
+	return counter.Advice(p.Targets[0].Table, p.Targets[0].Statement, p.givenText)
 }
 
 // Threshold reports whether the statement is an UPDATE that waits for pending debits only if it matches their row.

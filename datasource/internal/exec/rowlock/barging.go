@@ -46,5 +46,5 @@ func (l *Locker) requeue(err error, keys lockkey.Set) *Taken {
 		return nil
 	}
 	l.noteBarging(err)
-	return &Taken{err, l.xid(), keys}
+	return &Taken{err, l.xid(), keys, l.plan}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/lockkey"
+	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/protocol/xid"
 	"github.com/qiao-tx/qiao/rm"
 )
@@ -25,6 +26,7 @@ import (
 type Shared struct {
 	held         heldRows
 	speculations speculations
+	advisor      advisor
 	// exclusiveUntil is the Unix time, in nanoseconds, that suspendSharing has set.
 	exclusiveUntil atomic.Int64
 	// bargingUntil is the one that noteBarging has set.
@@ -54,6 +56,10 @@ type Locker struct {
 	// queues means that the current statement reserves its rows, for which it waits until deadline.
 	queues   bool
 	deadline time.Time
+	// plan is that statement's, or nil if it has none yet or runs in a segment.
+	plan *plan.Plan
+	// waited receives rm.Reservation.Waited. A variable would be allocated.
+	waited bool
 	// reservesLast means that an implicit transaction makes one reservation for all statements of its batch.
 	reservesLast bool
 	// timedOut is the conflict after which the transaction has used up its wait.
@@ -88,6 +94,7 @@ type Taken struct {
 	Conflict error
 	XID      string
 	Keys     lockkey.Set
+	plan     *plan.Plan
 }
 
 func (t *Taken) Error() string { return t.Conflict.Error() }

@@ -109,7 +109,7 @@ func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, a
 		switch {
 		case !errors.Is(err, rm.ErrLockConflict):
 		case l.tx.Implicit():
-			return &Taken{err, x, keys}
+			return &Taken{err, x, keys, l.plan}
 		case l.timedOut != nil:
 			return fmt.Errorf("%w; before that it %w", err, l.timedOut)
 		}

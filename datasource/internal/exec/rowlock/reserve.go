@@ -19,6 +19,7 @@ import (
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
 	l.deadline = time.Now().Add(l.source.QueueWait)
 	l.queues = false
+	l.plan = nil
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait
 	if (l.xid() != "" || !l.tx.Implicit()) && l.timedOut == nil && !noWait {
 		supported, bypassed := l.source.Optional.Reservations()
@@ -79,7 +80,18 @@ func (l *Locker) reserve(ctx context.Context, keys lockkey.Set, wait time.Durati
 	if keys.Empty() || l.requested[keys] {
 		return nil
 	}
-	return l.request(ctx, keys, l.reservation(keys, wait))
+	r := l.reservation(keys, wait)
+	if wait <= 0 {
+		return l.request(ctx, keys, r)
+	}
+	r.Counters = l.advice(keys)
+	r.Waited = &l.waited
+	l.waited = false
+	err := l.request(ctx, keys, r)
+	if l.waited || errors.Is(err, rm.ErrLockConflict) {
+		l.shared.advisor.contended.add(keys)
+	}
+	return err
 }
 
 func (l *Locker) request(ctx context.Context, keys lockkey.Set, r rm.Reservation) error {
@@ -142,8 +154,8 @@ func (l *Locker) TryReserve(ctx context.Context, keys lockkey.Set) error {
 	}
 	err := l.reserve(ctx, keys, 0)
 	if errors.Is(err, rm.ErrLockConflict) {
-		l.shared.speculations.avoid(keys)
-		return &Taken{err, l.xid(), keys}
+		l.shared.speculations.askFirst.add(keys)
+		return &Taken{err, l.xid(), keys, l.plan}
 	}
 	l.queues = err == nil
 	return nil
@@ -165,6 +177,7 @@ func (l *Locker) ReserveChanged(ctx context.Context) error {
 // where it can.
 func (l *Locker) AwaitTaken(ctx context.Context, taken *Taken, wait time.Duration) error {
 	if supported, _ := l.source.Optional.Reservations(); supported && l.xid() != "" {
+		l.plan = taken.plan
 		err := l.reserve(ctx, taken.Keys, wait)
 		if err != nil {
 			l.Release()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
-	"hash/crc32"
 	"sync/atomic"
 	"time"
 
@@ -20,28 +19,16 @@ import (
 // Most rows are free, so a first statement runs while its reservation is under way. If the rows turn out to be taken,
 // the transaction rolls back and queues as if it had asked first.
 
-const (
-	// askFirstFor is how long statements await their reservation after a speculation on their rows has failed, or would have.
-	askFirstFor = 10 * time.Second
-	// blockedAfter is when a statement whose rows are taken is assumed to wait for them in the database.
-	blockedAfter = 20 * time.Millisecond
-)
+// blockedAfter is when a statement whose rows are taken is assumed to wait for them in the database.
+const blockedAfter = 20 * time.Millisecond
 
 // speculations is what a data source remembers of them.
 type speculations struct {
 	running atomic.Int32
 	// snapshots means that a session's default isolation level has turned out to keep a snapshot.
 	snapshots atomic.Bool
-	// askFirstUntil has Unix times in nanoseconds, by a hash of the lock key. A collision costs a round trip.
-	askFirstUntil [4096]atomic.Int64
-}
-
-func (s *speculations) slot(keys lockkey.Set) *atomic.Int64 {
-	return &s.askFirstUntil[crc32.ChecksumIEEE([]byte(keys.String()))%uint32(len(s.askFirstUntil))]
-}
-
-func (s *speculations) avoid(keys lockkey.Set) {
-	s.slot(keys).Store(time.Now().Add(askFirstFor).UnixNano())
+	// askFirst has the rows on which a speculation has failed, or would have. Their statements await the reservation.
+	askFirst recentKeys
 }
 
 // Speculator is a statement that can run twice unnoticed.
@@ -56,7 +43,7 @@ type Speculator interface {
 // MaySpeculate reports whether the rows are probably free.
 func (l *Locker) MaySpeculate(keys lockkey.Set) bool {
 	all := &l.shared.speculations
-	return !keys.Empty() && l.requested == nil && !all.snapshots.Load() && time.Now().UnixNano() > all.slot(keys).Load()
+	return !keys.Empty() && l.requested == nil && !all.snapshots.Load() && !all.askFirst.has(keys)
 }
 
 // Speculate reserves rows while the statement runs.
@@ -77,7 +64,7 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 	go func() {
 		err := l.source.Optional.Reserver.ReserveLocks(ctx, request)
 		if errors.Is(err, rm.ErrLockConflict) {
-			all.avoid(keys)
+			all.askFirst.add(keys)
 			if err := l.queueWhileBlocked(running, request); errors.Is(err, rm.ErrDeadlock) {
 				stop(err)
 			}
@@ -96,7 +83,7 @@ func (l *Locker) Speculate(ctx context.Context, keys lockkey.Set, statement Spec
 		statement.Fail(err)
 		return errors.Join(reserveErr, err)
 	case errors.Is(reserveErr, rm.ErrLockConflict) && !sqlerr.IsAny(err, driver.ErrBadConn, session.ErrMayRemain):
-		return &Taken{reserveErr, l.xid(), keys}
+		return &Taken{reserveErr, l.xid(), keys, l.plan}
 	case reserveErr == nil && l.session.KnowsOfSnapshot():
 		all.snapshots.Store(true)
 		return retry.RanEarly

@@ -1,0 +1,53 @@
+package counter
+
+import (
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
+)
+
+// Advice returns what Config.Counters lacks for a statement to be a debit, such as "stock.n, stock.sold up". It is "" if
+// the statement is one already, or if no addition would make it one. The catalogue may still leave the table Unshared.
+func Advice(t *schema.Table, st *sqlparse.Statement, given func(sqlparse.Value) string) string {
+	declared := *t
+	declared.Counters = slices.Clone(t.Counters)
+	declared.Rising = slices.Clone(t.Rising)
+	for _, d := range st.Deltas {
+		if isCounter(&declared, d.Column) {
+			continue
+		}
+		change, err := signedAmount(d, given)
+		if err != nil || change == 0 || !declarable(t.Schema, t.Name, d.Column) {
+			return ""
+		}
+		declared.Counters = append(declared.Counters, d.Column)
+		if change > 0 {
+			declared.Rising = append(declared.Rising, strings.ToLower(d.Column))
+		}
+	}
+	if Fallback(&declared, st, given) != "" {
+		return ""
+	}
+	declared.Counters = declared.Counters[len(t.Counters):]
+	return Declaration(&declared)
+}
+
+// Declaration writes the counters of a table as Config.Counters has them.
+func Declaration(t *schema.Table) string {
+	items := make([]string, len(t.Counters))
+	for i, name := range t.Counters {
+		items[i] = t.FullName() + "." + name
+		if rises(t, name) {
+			items[i] += " up"
+		}
+	}
+	return strings.Join(items, ", ")
+}
+
+// declarable reports whether Config.Counters, which has no quotes, can express the names.
+func declarable(names ...string) bool {
+	return !strings.ContainsFunc(strings.Join(names, ""), func(c rune) bool { return unicode.IsSpace(c) || strings.ContainsRune(".,;\"`", c) })
+}
