@@ -236,9 +236,9 @@ func (c rewriting) Write(p []byte) (int, error) {
 }
 
 func TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage(t *testing.T) {
-	for name, c := range map[string]struct{ from, to, want string }{
-		"count":       {"SELECT ROW_COUNT()", "SELECT ROW_COUNT((", ""},
-		"after image": {"= LAST_INSERT_ID()", "= LAST_INSERT_ID((", "1\n2\n"},
+	for name, c := range map[string]struct{ from, to string }{
+		"count":       {"SELECT ROW_COUNT()", "SELECT ROW_COUNT(("},
+		"after image": {"= LAST_INSERT_ID()", "= LAST_INSERT_ID(("},
 	} {
 		t.Run(name, func(t *testing.T) {
 			onMySQL(t, settings{dsn: func(cfg *mysql.Config) {
@@ -256,12 +256,17 @@ func TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage(t *testing.T) {
 				defer tx.Rollback()
 				for n := 1; n <= 2; n++ {
 					_, err = tx.ExecContext(ctx, "INSERT INTO t (n) VALUES (?)", n)
-					require.Equal(t, c.want == "", err != nil, "%v", err)
+					require.NoError(t, err)
 				}
 				require.NoError(t, tx.Commit())
-				require.Equal(t, c.want, e.dump("SELECT n FROM t"))
+				require.Equal(t, "1\n2\n", e.dump("SELECT n FROM t"))
+				deleting, y := e.global() // the count of a DELETE has a query of its own
+				e.run("INSERT INTO t VALUES (9, 9)")
+				_, err = e.db.ExecContext(deleting, "DELETE FROM t WHERE id = 9")
+				require.Equal(t, name == "count", err != nil, "%v", err)
+				e.tc.rollback(y)
 				e.tc.rollback(x)
-				require.Empty(t, e.dump("SELECT n FROM t"))
+				require.Equal(t, "9\n", e.dump("SELECT n FROM t"))
 			})
 		})
 	}

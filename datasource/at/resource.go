@@ -127,7 +127,9 @@ func (r *Resource) open(ctx context.Context) (err error) {
 	}
 	// This saves each of the first callers the question. A missing privilege is reported by the first change.
 	_ = r.pool.Do(ctx, func(q *sidepool.Session) error { return s.UndoLog.CheckPrivileges(ctx, q) })
-	r.rollbacks = rollback.New(s.Dialect, r.pool, s.UndoLog, s.Dialect.Tables(), cfg.CompareChangedOnly)
+	r.rollbacks = rollback.New(s.Dialect, r.pool, s.UndoLog, s.Dialect.Tables(), rollback.Options{
+		CompareChangedOnly: cfg.CompareChangedOnly, Pipelined: s.Pipelining && s.Dialect.Capabilities().CountChecks,
+	})
 	r.watchServer(ctx)
 	if err := cfg.Coordinator.RegisterResource(ctx, r); err != nil {
 		return fmt.Errorf("register the resource %s: %w", protocol.HideCredentials(r.ID()), err)

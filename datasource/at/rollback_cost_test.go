@@ -62,7 +62,7 @@ func TestARollbackLocksRowsInTheOrderOfPhaseOne(t *testing.T) {
 
 func TestRoundTripsOfPhaseTwo(t *testing.T) {
 	var w wire
-	check := func(d schema.Dialect, connector driver.Connector, oneRow int64) {
+	check := func(d schema.Dialect, connector driver.Connector) {
 		e := open(t, d, connector, connector, settings{}, stock)
 		trips := func(end func(xid string), ids ...int) (least int64) {
 			least = math.MaxInt64
@@ -74,21 +74,44 @@ func TestRoundTripsOfPhaseTwo(t *testing.T) {
 			return least
 		}
 		assert.Equal(t, int64(1), trips(e.tc.commit, 1), d)
-		assert.Equal(t, oneRow, trips(e.tc.rollback, 1), d)
-		assert.Equal(t, oneRow+4, trips(e.tc.rollback, 1, 2, 3), d)
+		assert.Equal(t, int64(3), trips(e.tc.rollback, 1), d)
+		assert.Equal(t, int64(3), trips(e.tc.rollback, 1, 2, 3), d)
+
+		e.run("CREATE TABLE sale (id INT PRIMARY KEY, note VARCHAR(20), total DECIMAL(9, 2), made TIMESTAMP NULL, weight FLOAT8)")
+		e.run("INSERT INTO sale VALUES (1, '订单', 1.5, '2024-05-06 07:08:09', 0.1), (2, 'it''s', 2.5, '2024-05-06 07:08:09', 0.2)")
+		const sales = "SELECT * FROM sale ORDER BY id"
+		before, least := e.dump(sales), int64(math.MaxInt64)
+		for range 3 {
+			ctx, x := e.global()
+			tx, err := e.db.BeginTx(ctx, nil)
+			require.NoError(t, err)
+			for _, statement := range []string{
+				"UPDATE sale SET note = '', total = 0, made = NULL, weight = 0 WHERE id = 1", "DELETE FROM sale WHERE id = 2",
+				"INSERT INTO sale (id) VALUES (3)", "UPDATE stock SET n = 0 WHERE id = 1",
+			} {
+				_, err := tx.Exec(statement)
+				require.NoError(t, err)
+			}
+			require.NoError(t, tx.Commit())
+			start := w.turns.Load()
+			e.tc.rollback(x)
+			least = min(least, w.turns.Load()-start)
+			require.Equal(t, before, e.dump(sales))
+		}
+		assert.Equal(t, int64(3), least, "%v, with each kind of statement and value", d)
 	}
 	my, err := mysql.ParseDSN(testenv.MariaDB(t))
 	require.NoError(t, err)
 	my.DialFunc = w.dial
 	connector, err := at.NewMySQL(my)
 	require.NoError(t, err)
-	check(schema.MySQL, connector, 9)
+	check(schema.MySQL, connector)
 
 	pg, err := pgx.ParseConfig(testenv.PostgreSQL(t))
 	require.NoError(t, err)
 	pg.DialFunc = w.dial
 	noPing := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
-	check(schema.PostgreSQL, stdlib.GetConnector(*pg, noPing), 8)
+	check(schema.PostgreSQL, stdlib.GetConnector(*pg, noPing))
 }
 
 // Phase two looks for a record that is not there, and phase one writes its own beside that place.

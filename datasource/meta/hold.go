@@ -16,6 +16,15 @@ func (p Probe) Holdable() bool {
 // HoldTables keeps migrations out of tables while during runs. The probes of other transactions meanwhile leave out
 // what cannot change. conn must be in a new transaction, which the caller ends afterwards.
 func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.Table, during func()) error {
+	return c.HoldTablesWhile(ctx, conn, tables, func() bool {
+		during()
+		return false
+	})
+}
+
+// HoldTablesWhile is HoldTables for a longer time. It calls wait, which should take no more than 100 ms, until that
+// returns false. ctx bounds only the time until the first call.
+func (c *Cache) HoldTablesWhile(ctx context.Context, conn Queryer, tables []*schema.Table, wait func() bool) error {
 	// All locks come first: waiting for one can lose the others in a deadlock, and a check can start the snapshot.
 	watches := map[*schema.Table]*watch{}
 	for _, t := range tables {
@@ -43,6 +52,31 @@ func (c *Cache) HoldTables(ctx context.Context, conn Queryer, tables []*schema.T
 		w.holders.Add(enoughHolders)
 		defer w.holders.Add(-enoughHolders)
 	}
-	during()
+	for renewed := o.at; wait(); {
+		if time.Since(renewed) < holdersTrusted/2 {
+			continue
+		}
+		renewed = time.Now()
+		if err := renew(context.WithoutCancel(ctx), conn, watches, renewed); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// renew shows that the session which holds the locks was alive at a time, so that what it has seen still holds.
+func renew(ctx context.Context, conn Queryer, watches map[*schema.Table]*watch, at time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, holdersTrusted)
+	defer cancel()
+	if _, err := conn.Query(ctx, "SELECT 1"); err != nil {
+		return err
+	}
+	for _, w := range watches {
+		for _, s := range w.indicators {
+			if s.locked {
+				s.seenAt.Store(&at)
+			}
+		}
+	}
 	return nil
 }

@@ -24,10 +24,18 @@ const (
 
 // postgresParts are the parts of the indicator. A table c pays only for those whose condition holds. No condition becomes
 // true without a change in another part.
-var postgresParts = []struct{ when, indicator string }{
+var postgresParts = slices.Concat(postgresOwnParts, postgresOtherParts)
+
+type postgresPart struct{ when, indicator string }
+
+// postgresOwnParts, like postgresClass, change only by DDL that invalidates the prepared statements on the table.
+var postgresOwnParts = []postgresPart{
 	{"true", postgresVersions + `pg_attribute AS x WHERE attrelid = c.oid AND attnum > 0)`},
 	{"true", postgresVersions + `pg_index AS x WHERE indrelid = ` + postgresIndexed + ` AND indisunique)`},
 	{"c.relhastriggers", postgresVersions + `pg_trigger AS x WHERE tgrelid = ` + postgresIndexed + `)`},
+}
+
+var postgresOtherParts = []postgresPart{
 	{"EXISTS (SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND NOT tgisinternal)", postgresVersions +
 		`pg_proc AS x WHERE oid = ANY (ARRAY(SELECT tgfoid FROM pg_catalog.pg_trigger WHERE tgrelid = ` + postgresIndexed + `)))`},
 	{"c.relhasrules", postgresVersions + `pg_rewrite AS x WHERE ev_class = c.oid)`},
@@ -67,16 +75,23 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	}
 	r := record{values: rows[0]}
 	oid, parts, answer := r.text(0), postgresClass, r.text(2)
+	var otherParts []string
 	for i, part := range postgresParts {
-		if versions := r.text(3 + i); versions != "" {
-			parts, answer = parts+", "+part.indicator, answer+versions
+		versions := r.text(3 + i)
+		if versions == "" {
+			continue
+		}
+		parts += ", " + part.indicator
+		answer += versions
+		if i >= len(postgresOwnParts) {
+			otherParts = append(otherParts, part.indicator)
 		}
 	}
 	from := " FROM pg_catalog.pg_class AS c WHERE c.oid = '" + oid + "'::oid"
+	ofSession := postgresResolve(quoted) + "::oid::text, current_setting('transaction_isolation'), " + PostgresSession
 	table := &indicator{
 		need: NeedTable, digest: postgresDigest, answers: []string{postgresDigest([][]any{{answer, oid}})},
-		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + postgresResolve(quoted) +
-			"::oid::text, current_setting('transaction_isolation'), " + PostgresSession,
+		query: "SELECT (SELECT concat(" + parts + ")" + from + "), " + ofSession,
 	}
 	referring := &indicator{
 		need: NeedReferences, digest: postgresDigest,
@@ -89,6 +104,7 @@ func postgresWatch(ctx context.Context, conn *prefetcher, n name, readAhead bool
 	}
 	return &watch{
 		name: n, lock: r.text(1), indicators: []*indicator{table, referring}, session: r.text(len(columns)),
+		prepared: newPreparedCheck(quoted, oid, otherParts, from, ofSession),
 		snapshot: func(rows [][]any) bool {
 			r := firstRow(rows)
 			return r.text(1) == oid && !strings.HasPrefix(r.text(2), "read ")

@@ -101,6 +101,7 @@ func (c *Cache) Confirm(ctx context.Context, conn Queryer, t *schema.Table, p Pr
 		return false, nil
 	}
 	o := observation{conn: conn, need: p.need, at: time.Now(), queries: p.Queries, answers: answers}
+	p.watch.prepared.note(o, p.watch.fromSnapshot)
 	if p.Outside != nil && p.watch.fromSnapshot(o) {
 		// Another connection may be unavailable, or wait for a migration that waits for this transaction.
 		brief, cancel := context.WithTimeout(ctx, longestRead)

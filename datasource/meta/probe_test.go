@@ -45,6 +45,8 @@ type watched struct {
 	dsn       string
 	admin, db pool
 	cache     *meta.Cache
+	// prepared is made by withPreparedCheck.
+	prepared *watched
 }
 
 func newWatched(t *testing.T, d schema.Dialect, driver, dsn string) *watched {
@@ -163,7 +165,11 @@ func (w *watched) notices(need meta.Need, migrations ...string) {
 	w.Helper()
 	for _, migration := range migrations {
 		before := w.current(need)
+		prepared := w.withPreparedCheck(need)
 		w.run(strings.Split(migration, " / ")...)
+		if prepared != nil {
+			assert.False(w, prepared.isFresh(need), migration)
+		}
 		got := w.current(need)
 		want, err := meta.New(w.dialect).Lookup(w.Context(), w.db, "", "", "acct")
 		require.NoError(w, err)

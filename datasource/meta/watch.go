@@ -39,6 +39,9 @@ type watch struct {
 	// pin makes a connection with another search path find t by the name.
 	pin func(conn Queryer, t *schema.Table) Queryer
 
+	// prepared, if set, can take the place of the first indicator.
+	prepared *preparedCheck
+
 	// acceptTriggers is that of the cache.
 	acceptTriggers func(*schema.Table)
 
@@ -153,13 +156,22 @@ func (w *watch) agrees(ctx context.Context, t *schema.Table, o observation) (boo
 	if w.stale.Load() {
 		return false, nil
 	}
-	for _, s := range w.indicators {
+	indicators := w.indicators
+	analysis := w.prepared.analysisIn(o)
+	proven := w.prepared.isProven(analysis)
+	if proven {
+		indicators = indicators[1:]
+	}
+	for _, s := range indicators {
 		if s.need > o.need || s.among(o.queries) < 0 && w.held(s, 1) {
 			continue
 		}
 		if same, err := o.agrees(ctx, t, s); !same || err != nil {
 			return false, err
 		}
+	}
+	if analysis != "" && !proven && !w.fromSnapshot(o) {
+		w.prepared.prove(analysis)
 	}
 	return true, nil
 }

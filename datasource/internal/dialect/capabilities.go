@@ -70,6 +70,9 @@ type Capabilities struct {
 	Pipelining bool
 	// OneTrip means that a change may be among them, between its images, and that the dialect implements KeyNamer.
 	OneTrip bool
+	// CountChecks means that the server can fail a write that affects an unexpected number of rows, so that COMMIT may be
+	// among them.
+	CountChecks bool
 	// TextRounds means that only prepared statements return all digits of a floating-point number.
 	TextRounds bool
 	// Embedded means that there is no server: parsing costs more than executing, and the driver splits
@@ -130,6 +133,9 @@ type KeyFinder interface {
 	// Evaluated converts that column's value, which is not NULL, and returns it also as a literal for the column c.
 	Evaluated(c schema.Column, v any) (value any, literal string, err error)
 }
+
+// MySQLSummary are the result columns that tell how many rows the preceding statement has affected, and the last generated key.
+const MySQLSummary = "ROW_COUNT(), LAST_INSERT_ID()"
 
 // KeyNamer is a database in which a query can name the keys that the preceding INSERT has generated.
 type KeyNamer interface {

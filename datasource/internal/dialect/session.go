@@ -16,6 +16,20 @@ type Session interface {
 	Exec(ctx context.Context, query string, args ...any) (int64, error)
 }
 
+// WriteDeferrer is a Session that can send a write along with later statements.
+type WriteDeferrer interface {
+	// DeferWrite has the transaction fail, before it commits, unless the write affects count rows.
+	DeferWrite(ctx context.Context, write Statement, count int64) error
+}
+
+// ExecExpecting is Session.Exec for a write that should affect count rows. A WriteDeferrer may send it later.
+func ExecExpecting(ctx context.Context, s Session, write Statement, count int64) (int64, error) {
+	if d, ok := s.(WriteDeferrer); ok {
+		return count, d.DeferWrite(ctx, write, count)
+	}
+	return s.Exec(ctx, write.SQL, write.Args...)
+}
+
 // Statement is SQL with its arguments.
 type Statement struct {
 	SQL  string

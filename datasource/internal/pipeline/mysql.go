@@ -21,6 +21,7 @@ type scriptConn struct {
 	format argumentFormat
 	// bound is what the session still holds of earlier texts.
 	bound bindings
+	kept  keptStatements
 }
 
 func (c *scriptConn) End(ctx context.Context, statement string) error {

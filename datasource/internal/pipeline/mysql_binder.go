@@ -40,6 +40,10 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 type binder struct {
 	argumentFormat
 	checks, variables, prepares, statements []string
+	// kept is nil if all statements are prepared for this text only. temporary counts those that are.
+	kept      *keptStatements
+	uses      []keptUse
+	temporary int
 	// cost estimates the server's work for the variables.
 	cost int
 	// checkArgs and args are left for the driver to interpolate, which takes up to argBytes.
@@ -57,11 +61,24 @@ const (
 // failIf has the text fail before its statements, by an overflow, if a condition holds. That saves asking for settings,
 // which may also change unseen.
 func (b *binder) failIf(condition string, args ...any) {
-	if check := "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"; !slices.Contains(b.checks, check) {
-		b.checks = append(b.checks, check)
+	b.setFirst(overflowIf(condition), args...)
+}
+
+// setFirst adds an assignment to the beginning of the text, unless that has it.
+func (b *binder) setFirst(assignment string, args ...any) {
+	if !slices.Contains(b.checks, assignment) {
+		b.checks = append(b.checks, assignment)
 		b.checkArgs = append(b.checkArgs, args...)
 	}
 }
+
+// overflowIf returns an assignment that fails if a condition holds.
+func overflowIf(condition string) string {
+	return "@qiao_check = " + nearOverflow + " + 100 * (" + condition + ")"
+}
+
+// sameCharacterSets fails in a session where literals would not keep their bytes.
+var sameCharacterSets = overflowIf("@@character_set_client <> @@character_set_connection")
 
 // nearOverflow is a little less than 2^64. The server quotes it in its error, which tells a check from a statement.
 const nearOverflow = "18446744073709551557"
@@ -72,10 +89,19 @@ func failedCheck(err error) bool {
 	return wrap.MySQLNumber(err) == overflow && strings.Contains(err.Error(), nearOverflow)
 }
 
-// refusedArguments reports whether EXECUTE has refused to start a statement. It converts less than the binary protocol.
-func refusedArguments(err error) bool {
-	const wrongArguments = 1210
-	return wrap.MySQLNumber(err) == wrongArguments && strings.Contains(err.Error(), "EXECUTE")
+// Errors of EXECUTE.
+const errWrongArguments, errUnknownStatement, errReprepare = 1210, 1243, 1615
+
+// refusedExecute reports whether EXECUTE has refused to start a statement. It converts less than the binary protocol, and
+// a statement that was kept may be gone or outdated.
+func refusedExecute(err error) bool {
+	switch wrap.MySQLNumber(err) {
+	case errWrongArguments, errUnknownStatement:
+		return strings.Contains(err.Error(), "EXECUTE")
+	case errReprepare:
+		return true
+	}
+	return false
 }
 
 // add reports whether the statement can be a part of the text. named are its arguments as the driver converts them.
@@ -124,9 +150,11 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	if b.cost > maxCost || hasOddCount(query, args) {
 		return false
 	}
-	b.failIf("@@character_set_client <> @@character_set_connection") // literals would not keep their bytes
-	name := statementName(len(b.prepares))
-	b.prepares = append(b.prepares, "PREPARE "+name+" FROM "+b.variable(quoted(query)))
+	b.setFirst(sameCharacterSets)
+	name, prepared := b.nameOf(query, args)
+	if !prepared {
+		b.prepares = append(b.prepares, "PREPARE "+name+" FROM "+b.variable(quoted(query)))
+	}
 	variables := make([]string, len(args))
 	for i, arg := range args {
 		value, ok := b.expression(arg)
@@ -142,6 +170,22 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	return true
 }
 
+// nameOf returns the name by which a statement is executed, and whether the session has prepared it already.
+func (b *binder) nameOf(query string, args []any) (name string, prepared bool) {
+	if b.kept != nil && len(args) > 0 { // otherwise its values are in its text
+		check := b.kept.sessionCheck()
+		if use, ok := b.kept.take(query, args, b.uses); ok {
+			if len(b.uses) == 0 {
+				b.setFirst(check)
+			}
+			b.uses = append(b.uses, use)
+			return keptName(use.slot), use.prepared
+		}
+	}
+	b.temporary++
+	return statementName(b.temporary - 1), false
+}
+
 func costOf(value any) int {
 	text, _ := textOf(value)
 	return variableCost + len(text) + backslashCost*strings.Count(text, `\`)
@@ -155,7 +199,7 @@ func (b *binder) variable(value string) string {
 
 // bound returns all statements of the text, and reports whether they are short enough.
 func (b *binder) bound() (Bound, bool) {
-	all := Bound{leaves: bindings{len(b.variables), len(b.prepares)}}
+	all := Bound{leaves: bindings{len(b.variables), b.temporary}, uses: b.uses}
 	if assignments := slices.Concat(b.checks, b.variables); len(assignments) > 0 {
 		all.statements = []string{"SET " + strings.Join(assignments, ", ")}
 	}

@@ -2,6 +2,9 @@ package pipeline
 
 import (
 	"context"
+	"database/sql/driver"
+	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -9,7 +12,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// bindings counts the user variables and prepared statements that a binder's text leaves in the session. They hold the
+// bindings counts the user variables and the temporary prepared statements that a binder's text leaves in the session. They hold the
 // application's arguments, such as passwords, and must be gone before the connection returns to its pool.
 type bindings struct{ variables, statements int }
 
@@ -37,6 +40,19 @@ func (b bindings) release() []string {
 	return all
 }
 
+// sendBound runs a text of first and b, which has n queries, and removes its arguments from the session. After an error
+// it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
+func (c *scriptConn) sendBound(ctx context.Context, first []string, b Bound, n int) ([][][]any, error) {
+	text := strings.Join(slices.Concat(first, b.statements, b.leaves.release()), "\n;") // a statement may end in a comment
+	answers, err := c.results(ctx, text, b.args, n)
+	c.kept.settle(b.uses, err)
+	if err != nil && !errors.Is(err, driver.ErrSkip) { // the server has skipped the rest of the text
+		c.bound = c.bound.with(b.leaves)
+		c.Unbind(ctx)
+	}
+	return answers, err
+}
+
 // unbindWait bounds Unbind, which runs even if its caller has given up.
 const unbindWait = 5 * time.Second
 
@@ -49,8 +65,7 @@ func (c *scriptConn) Unbind(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unbindWait)
 	defer cancel()
 	// A text that has failed may have prepared only its first statements.
-	const unknownStatement = 1243
-	if _, err := c.execScript(ctx, release, nil); err != nil && wrap.MySQLNumber(err) != unknownStatement {
+	if _, err := c.execScript(ctx, release, nil); err != nil && wrap.MySQLNumber(err) != errUnknownStatement {
 		_ = c.Close() // the end of the session removes them too
 	}
 }

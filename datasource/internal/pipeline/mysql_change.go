@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/go-sql-driver/mysql"
 
@@ -32,6 +31,9 @@ type Change struct {
 	Before    []Part
 	Statement Part
 	After     []Part
+	// Summarized means that After is one query whose rows begin with dialect.MySQLSummary, and that it finds no row only if
+	// the statement has changed none. The summary then needs no query of its own.
+	Summarized bool
 	// Prepared means that the application has prepared the statement, so the driver would not interpolate its arguments.
 	Prepared bool
 	// ZeroGenerates has it fail ahead of Before in a session that stores 0 in an AUTO_INCREMENT column.
@@ -50,21 +52,29 @@ type Answers struct {
 	Before, After [][][]any
 	// Ran means that the statement is known to have succeeded, and Rejected that it is known to have failed.
 	Ran, Rejected bool
-	// Unbound means that the server has refused arguments that it may take from the driver.
+	// Unbound means that EXECUTE has refused what the server may take from the driver.
 	Unbound bool
 	// Affected is its count of rows. GeneratedKey is the first key of the session's latest INSERT that generated any.
 	Affected, GeneratedKey int64
 }
 
+// summary is a query, because the driver drops the counts of a statement that is among queries.
+var summary = Part{dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " LIMIT 1"}, true}
+
+const summaryColumns = 2
+
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
-	// The driver drops the counts of a statement that is among queries.
-	summary := Part{dialect.Statement{SQL: "SELECT ROW_COUNT(), LAST_INSERT_ID() LIMIT 1"}, true}
-	b := binder{argumentFormat: c.format}
+	b := binder{argumentFormat: c.format, kept: &c.kept}
 	b.interpolates = b.interpolates && !change.Prepared
 	if change.ZeroGenerates {
 		b.failIf("FIND_IN_SET('NO_AUTO_VALUE_ON_ZERO', @@sql_mode) > 0")
 	}
-	for _, part := range slices.Concat(change.Before, []Part{change.Statement, summary}, change.After) {
+	middle := []Part{change.Statement, summary}
+	if change.Summarized {
+		middle = middle[:1]
+	}
+	parts := slices.Concat(change.Before, middle, change.After)
+	for _, part := range parts {
 		if args, err := wrap.Bind(c.mysqlConn, part.Args); err != nil || !b.add(part, args) {
 			return a, errors.ErrUnsupported
 		}
@@ -77,23 +87,45 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
-	text := strings.Join(slices.Concat([]string{first}, bound.statements, bound.leaves.release()), "\n;") // a statement may end in a comment
-	n := len(change.Before)
-	results, err := c.results(ctx, text, bound.args, n+1+len(change.After))
+	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1)
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}
-	if err != nil { // the server has skipped the rest of the text
-		c.bound = c.bound.with(bound.leaves)
-		c.Unbind(ctx)
-	}
-	if a.Before, a.Ran = results[:min(n, len(results))], len(results) > n; !a.Ran || err != nil {
-		a.Rejected = len(results) == n && isAboutData(err)
-		a.Unbound = refusedArguments(err)
+	n := len(change.Before)
+	a.Before = results[:min(n, len(results))]
+	a.Ran = len(results) > n
+	if err != nil {
+		a.Rejected = len(results) == n && (isOfAWrite(err) || !change.Summarized && isAboutData(err))
+		a.Unbound = refusedExecute(err)
 		return a, err
 	}
-	a.After = results[n+1:]
-	return a, a.readSummary(results[n])
+	if !change.Summarized {
+		a.After = results[n+1:]
+		return a, a.readSummary(results[n])
+	}
+	a.After = results[n:]
+	rows := a.After[0]
+	if len(rows) > 0 {
+		err = a.readSummary([][]any{rows[0][:summaryColumns]})
+	}
+	for i := range rows {
+		rows[i] = rows[i][summaryColumns:]
+	}
+	return a, err
+}
+
+// isOfAWrite reports whether an error concerns a constraint or a column's range, so that no query can cause it.
+func isOfAWrite(err error) bool {
+	const (
+		notNull, duplicate, outOfRange, noDefault, tooLong       = 1048, 1062, 1264, 1364, 1406
+		hasChildren, noParent, hasChildrenHidden, noParentHidden = 1451, 1452, 1217, 1216
+		checkOfMySQL, checkOfMariaDB                             = 3819, 4025
+	)
+	switch wrap.MySQLNumber(err) {
+	case notNull, duplicate, outOfRange, noDefault, tooLong, hasChildren, noParent, hasChildrenHidden, noParentHidden, checkOfMySQL, checkOfMariaDB:
+		return true
+	}
+	return false
 }
 
 // isAboutData reports whether an error concerns values or constraints, so that a query without tables cannot cause it.
@@ -106,7 +138,7 @@ func isAboutData(err error) bool {
 }
 
 func (a *Answers) readSummary(rows [][]any) error {
-	if len(rows) != 1 || len(rows[0]) != 2 {
+	if len(rows) != 1 || len(rows[0]) != summaryColumns {
 		return fmt.Errorf("the count of changed rows came as %d rows of another query", len(rows))
 	}
 	key, err := strconv.ParseUint(dialect.Text(rows[0][1]), 10, 64)

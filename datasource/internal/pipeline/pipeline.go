@@ -46,6 +46,7 @@ func (OneByOne) CommitAfter(context.Context, dialect.Statement) (err, commitErr 
 }
 
 // Check fails if a proxy runs only the first statement of a text, which would leave images empty or lose a COMMIT.
+// The connections of the same connector keep no statement prepared before it has passed.
 func Check(ctx context.Context, conn any) error {
 	p, ok := conn.(Pipeline)
 	if !ok {
@@ -58,6 +59,9 @@ func Check(ctx context.Context, conn any) error {
 	}
 	if len(answers[1]) == 0 {
 		return errTruncated
+	}
+	if c, ok := p.(interface{ limitKept(context.Context) }); ok {
+		c.limitKept(ctx)
 	}
 	return p.End(ctx, "ROLLBACK")
 }

@@ -18,7 +18,7 @@ import (
 type Scripter interface {
 	// CanBind asks whether the server's PREPARE and user variables are MySQL's own.
 	CanBind(ctx context.Context) bool
-	// Bind turns a single statement and its arguments into a part of a text, if it can.
+	// Bind turns a single statement and its arguments into a part of a text, if it can. That is void after the next Bind.
 	Bind(query string, args []driver.NamedValue) (Bound, bool)
 	// ExecBound runs it behind other statements. With errors.ErrUnsupported, only those have run. After a success the
 	// arguments stay in the session until the next ExecScript, QueryScript or Unbind, because a statement that removed
@@ -39,6 +39,7 @@ type Bound struct {
 	statements []string
 	args       []driver.NamedValue
 	leaves     bindings
+	uses       []keptUse
 }
 
 func (c *scriptConn) CanBind(ctx context.Context) bool {
@@ -55,7 +56,7 @@ func (c *scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) 
 		strings.Count(query, "?") != len(args) || strings.Contains(strings.ToUpper(query), "ROW_COUNT") {
 		return Bound{}, false
 	}
-	b := binder{argumentFormat: c.format}
+	b := binder{argumentFormat: c.format, kept: &c.kept}
 	if !b.add(Part{Statement: dialect.Statement{SQL: query}}, args) {
 		return Bound{}, false
 	}
@@ -65,6 +66,7 @@ func (c *scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) 
 func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
 	c.bound = c.bound.with(b.leaves)
 	result, err := c.execScript(ctx, slices.Concat(before, b.statements), b.args)
+	c.kept.settle(b.uses, err)
 	if err != nil {
 		c.Unbind(ctx)
 	}
@@ -76,7 +78,7 @@ func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (d
 			}
 		}
 		return nil, errors.ErrUnsupported
-	case failedCheck(err), refusedArguments(err):
+	case failedCheck(err), refusedExecute(err):
 		return nil, errors.ErrUnsupported
 	}
 	return result, err

@@ -15,6 +15,8 @@ import (
 type OneTrip struct {
 	// After is the query for the after image, and empty for a DELETE. For an UPDATE it may find unmatched rows too.
 	After dialect.Statement
+	// Summarized means that its rows begin with dialect.MySQLSummary.
+	Summarized bool
 	// GeneratesID means that the statement reports a generated value as its last insert ID. Otherwise it reports ID.
 	GeneratesID bool
 	ID          int64
@@ -54,7 +56,7 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 			args = append(args, p.Given(v))
 		}
 	}
-	return OneTrip{After: dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}}, true
+	return OneTrip{After: dialect.Statement{SQL: p.imageWhere(t, strings.Join(conditions, " AND ")), Args: args}, Summarized: summarizes(t)}, true
 }
 
 // builtIn are usual functions in changes, besides those that the parser does not list as calls.
@@ -62,9 +64,16 @@ var builtIn = strings.Fields("curdate date_add date_sub from_unixtime unhex unix
 
 func mayBeStored(c sqlparse.Call) bool { return c.Schema != "" || !containsFold(builtIn, c.Name) }
 
+// summarizes reports whether the after image can bring the statement's count. An empty one brings none, and proves it to
+// be 0 only if no trigger can have given a row another key.
+func summarizes(t Target) bool { return len(t.Table.Triggers) == 0 }
+
 func (p Plan) imageWhere(t Target, condition string) string {
-	d := p.Dialect
-	return "SELECT " + d.SelectList("", image.Columns(t.Table)) + " FROM " + t.Table.Quoted(d.ID()) +
+	d, head := p.Dialect, "SELECT "
+	if summarizes(t) {
+		head = "SELECT " + dialect.MySQLSummary + ", "
+	}
+	return head + d.SelectList("", image.Columns(t.Table)) + " FROM " + t.Table.Quoted(d.ID()) +
 		" WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
 }
 
@@ -145,6 +154,7 @@ func (p Plan) insertInOneTrip(t Target) (trip OneTrip, ok bool) {
 		parts[i], trip.After.Args = p.imageWhere(t, where), append(trip.After.Args, args...)
 	}
 	trip.After.SQL = d.UnionAll(parts)
+	trip.Summarized = summarizes(t)
 	return trip, true
 }
 

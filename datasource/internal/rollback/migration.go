@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -37,7 +38,7 @@ func (tx *transaction) table(ctx context.Context, schemaName, name string, need 
 	if t := tx.tables[key]; t.need >= need {
 		return t.Table, nil
 	}
-	t, err := tx.cache.CurrentIn(ctx, tx.Session, tx.path, schemaName, name, need)
+	t, err := tx.checkTable(ctx, schemaName, name, need)
 	if err != nil {
 		return nil, err
 	}
@@ -45,6 +46,34 @@ func (tx *transaction) table(ctx context.Context, schemaName, name string, need 
 		tx.tables = map[[3]string]checkedTable{}
 	}
 	tx.tables[key] = checkedTable{t, need}
+	return t, nil
+}
+
+// checkTable probes a cached table. In a batch the probe travels with the table's rows, and fails the attempt if need be.
+func (tx *transaction) checkTable(ctx context.Context, schemaName, name string, need meta.Need) (*schema.Table, error) {
+	if tx.batch == nil {
+		return tx.cache.CurrentIn(ctx, tx.Session, tx.path, schemaName, name, need)
+	}
+	t, err := tx.cache.Lookup(ctx, tx.Session, tx.path, schemaName, name)
+	if err != nil {
+		return nil, err
+	}
+	probe := tx.cache.Probe(t, need).Pipelined()
+	var queries []dialect.Statement
+	if probe.Lock != "" {
+		queries = append(queries, dialect.Statement{SQL: probe.Lock})
+	}
+	first := len(queries)
+	for _, query := range probe.Queries {
+		queries = append(queries, dialect.Statement{SQL: query})
+	}
+	tx.batch.deferQueries(queries, func(answers [][][]any) error {
+		fresh, err := tx.cache.Confirm(ctx, tx.Session, t, probe, answers[first:])
+		if err == nil && !fresh {
+			return fmt.Errorf("table %s has been migrated", name)
+		}
+		return err
+	})
 	return t, nil
 }
 

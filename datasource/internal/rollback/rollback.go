@@ -30,13 +30,20 @@ type Runner struct {
 	log      *undolog.Log
 	tables   *meta.Cache
 	attempts *attempts
-	// changedOnly is at.Config.CompareChangedOnly.
-	changedOnly bool
+	options  Options
+}
+
+// Options configure a Runner.
+type Options struct {
+	// CompareChangedOnly is that of at.Config.
+	CompareChangedOnly bool
+	// Pipelined allows statements to share a round trip, where the driver can do that.
+	Pipelined bool
 }
 
 // New returns a Runner that works on the connections of pool.
-func New(d dialect.Dialect, pool *sidepool.Pool, log *undolog.Log, tables *meta.Cache, changedOnly bool) *Runner {
-	return &Runner{d, pool, log, tables, newAttempts(), changedOnly}
+func New(d dialect.Dialect, pool *sidepool.Pool, log *undolog.Log, tables *meta.Cache, options Options) *Runner {
+	return &Runner{d, pool, log, tables, newAttempts(), options}
 }
 
 // Close cancels the running rollbacks and waits for them.
@@ -63,7 +70,7 @@ func (r *Runner) Rollback(ctx context.Context, b rm.Branch, own Origin) (protoco
 // runAndReport runs the rollback, and tells what it has found of writers outside of global transactions.
 func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) error {
 	resolved := ext.BranchResolved.In(b.ApplicationData)
-	w := outsideWriters{changedOnly: r.changedOnly, stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved}
+	w := outsideWriters{changedOnly: r.options.CompareChangedOnly, stopIfUndone: ext.BranchChecked.In(b.ApplicationData) && !resolved}
 	err := r.run(ctx, b, own, &w)
 	dirty := errors.Is(err, ErrDirty)
 	if w.undone != nil && (err == nil || dirty) && !resolved && !ext.BranchRetried.In(b.ApplicationData) {
@@ -80,31 +87,80 @@ func (r *Runner) runAndReport(ctx context.Context, b rm.Branch, own Origin) erro
 	return err
 }
 
-func (r *Runner) run(ctx context.Context, b rm.Branch, own Origin, w *outsideWriters) error {
-	key, origin := undolog.Key{XID: b.XID, BranchID: b.ID}, originOf(b.ApplicationData)
+// branch is what is known of one before its record is read.
+type branch struct {
+	key       undolog.Key
+	hasOrigin bool
+	// wouldSeeRecord means that a missing record proves that the branch has changed nothing.
+	wouldSeeRecord bool
+}
+
+func (r *Runner) newTransaction(b branch, w *outsideWriters) *transaction {
+	w.undone = nil
+	return &transaction{
+		Reader: rowread.Reader{Dialect: r.dialect}, how: r.dialect.Restoration(), cache: r.tables, log: r.log, xid: b.key.XID,
+		optimistic: r.dialect.Capabilities().ErrorAborts, outside: w,
+	}
+}
+
+func (r *Runner) run(ctx context.Context, request rm.Branch, own Origin, w *outsideWriters) error {
+	origin := originOf(request.ApplicationData)
 	wouldSeeRecord, err := r.wouldSeeRecord(ctx, own, origin)
 	if err != nil {
 		return err
 	}
+	b := branch{undolog.Key{XID: request.XID, BranchID: request.ID}, origin != nil, wouldSeeRecord}
+	if r.options.Pipelined && !w.dryRun {
+		if err := r.runPipelined(ctx, b, w); !errors.Is(err, errStepwise) {
+			return err
+		}
+	}
+	return r.runStepwise(ctx, b, w)
+}
+
+// errStepwise means that a pipelined attempt has failed. It has acted on answers that it did not have yet, so its error
+// decides nothing.
+var errStepwise = errors.New("the rollback has to run step by step")
+
+// runPipelined undoes an ordinary branch in three round trips: for its record, for its tables and rows, and for its
+// writes with COMMIT.
+func (r *Runner) runPipelined(ctx context.Context, b branch, w *outsideWriters) error {
+	return r.pool.Do(ctx, func(s *sidepool.Session) error {
+		tx := r.newTransaction(b, w)
+		tx.batch = beginBatch(s, r.dialect)
+		if tx.batch == nil {
+			return errStepwise
+		}
+		tx.Session = tx.batch
+		err := tx.undoBranch(ctx, b)
+		if err == nil {
+			err = tx.batch.commit(ctx)
+		}
+		if err == nil {
+			return nil
+		}
+		s.Rollback(ctx)
+		if tx.inUTC || tx.needsUnset() { // it may have kept that time zone
+			s.Discard()
+		}
+		return errStepwise
+	})
+}
+
+func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (err error) {
 	optimistic := r.dialect.Capabilities().ErrorAborts
 	var asStatement error // why the statements' own sessions have failed
 	for attempt := range maxAttempts {
-		tx := &transaction{how: r.dialect.Restoration(), cache: r.tables, log: r.log, xid: key.XID, optimistic: optimistic}
-		tx.ownRole, tx.outside, w.undone = asStatement != nil, w, nil
+		tx := r.newTransaction(b, w)
+		tx.optimistic = optimistic
+		tx.ownRole = asStatement != nil
 		err = r.pool.InTransaction(ctx, func(s dialect.Session) error {
-			record, err := r.log.Take(ctx, s, key)
-			if err == nil && record == nil && !wouldSeeRecord {
-				return errOtherDatabase
-			}
-			if err != nil || record == nil {
-				return err
-			}
-			tx.defaultsToUTF8 = origin != nil || record.Java
-			tx.Reader = rowread.Reader{Dialect: r.dialect, Session: s}
-			if err = tx.undoRecord(ctx, record); err != nil && tx.needsUnset() {
+			tx.Session = s
+			err := tx.undoBranch(ctx, b)
+			if err != nil && tx.needsUnset() {
 				s.(*sidepool.Session).Discard()
 			}
-			if err == nil && w.dryRun {
+			if err == nil && w.dryRun && tx.steps != nil {
 				return errDryRun
 			}
 			return err

@@ -23,6 +23,8 @@ type transaction struct {
 	rowread.Reader
 	how   dialect.Restoration
 	cache *meta.Cache
+	// batch is the Session if that is pipelined, and otherwise nil.
+	batch *batch
 	// log has the other records of the global transaction xid. It is nil where the entries come from no record.
 	log *undolog.Log
 	xid string
@@ -66,6 +68,19 @@ func rowsOf(e undo.Entry) image.Image {
 	return e.After
 }
 
+// undoBranch takes the record of a branch, and undoes it.
+func (tx *transaction) undoBranch(ctx context.Context, b branch) error {
+	record, err := tx.log.Take(ctx, tx.Session, b.key)
+	if err == nil && record == nil && !b.wouldSeeRecord {
+		return errOtherDatabase
+	}
+	if err != nil || record == nil {
+		return err
+	}
+	tx.defaultsToUTF8 = b.hasOrigin || record.Java
+	return tx.undoRecord(ctx, record)
+}
+
 func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (err error) {
 	tx.java, tx.inUTC = record.Java, record.InUTC()
 	if !tx.optimistic {
@@ -88,13 +103,46 @@ func (tx *transaction) undoRecord(ctx context.Context, record *undolog.Stored) (
 		}
 		tx.steps = append(tx.steps, s)
 		if s.Extension != undo.Keyless && !s.changedNothing() {
-			if _, err := tx.lock(ctx, s); err != nil {
+			if err := tx.lockInitial(ctx, s); err != nil {
 				return err
 			}
-			s.initial = s.current
+		}
+	}
+	if tx.batch != nil {
+		if err := tx.batch.settle(ctx); err != nil {
+			return err
 		}
 	}
 	return tx.undoSteps(ctx)
+}
+
+// lockInitial reads the rows of a step before anything is written. In a batch they arrive with those of the other steps.
+func (tx *transaction) lockInitial(ctx context.Context, s *step) error {
+	if tx.batch == nil {
+		_, err := tx.lock(ctx, s)
+		s.initial = s.current
+		return err
+	}
+	keys, err := rowread.Keys(s.table, rowsOf(s.Entry))
+	if err != nil {
+		return err
+	}
+	lookup := tx.readerOf(s).LookupKeys(s.table, keys)
+	tx.batch.deferQueries(lookup.Queries, func(answers [][][]any) error {
+		current, err := lookup.Decode(answers)
+		s.current = &current
+		s.initial = &current
+		return err
+	})
+	return nil
+}
+
+// readerOf takes the locks that the undo of a step needs.
+func (tx *transaction) readerOf(s *step) rowread.Reader {
+	if s.Kind == sqlparse.Insert {
+		return tx.ForChange(s.table, nil)
+	}
+	return tx.ForChange(s.table, s.Assigned())
 }
 
 // undoSteps undoes the last step first.
@@ -178,11 +226,7 @@ func (tx *transaction) lock(ctx context.Context, s *step) (image.Image, error) {
 		return image.Image{}, err
 	}
 	if s.current == nil || tx.written.affects(s) {
-		var updated []string
-		if s.Kind != sqlparse.Insert {
-			updated = s.Assigned()
-		}
-		current, err := tx.ForChange(s.table, updated).Current(ctx, s.table, rowsOf(s.Entry))
+		current, err := tx.readerOf(s).Current(ctx, s.table, rowsOf(s.Entry))
 		if err != nil {
 			return current, fmt.Errorf("read the current rows of table %s: %w", s.table.Name, err)
 		}
@@ -231,7 +275,11 @@ func (tx *transaction) compare(s *step, expected, found image.Image) (*image.Dif
 
 // exec runs a statement unless it is empty.
 func (tx *transaction) exec(ctx context.Context, statement string) (err error) {
-	if statement != "" {
+	switch {
+	case statement == "":
+	case tx.batch != nil:
+		err = tx.batch.deferCommand(ctx, statement)
+	default:
 		_, err = tx.Session.Exec(ctx, statement)
 	}
 	return err

@@ -21,6 +21,9 @@ const (
 	maxBytes       = 256 << 10
 )
 
+// maxDeferredBytes bounds the rows of a write in a batch. Longer ones may need dialect.Restoration.Write.
+const maxDeferredBytes = 32 << 10
+
 // blockedRows are rows of a step that violate a constraint for now.
 type blockedRows struct {
 	step      *step
@@ -63,16 +66,22 @@ func (tx *transaction) batches(s *step, rows []image.Row) (batches [][]image.Row
 	limit = max(min(limit, maxArgs/((len(s.table.PrimaryKey)+1)*len(rows[0]))), 1) // an UPDATE has the key beside each value
 	first, size := 0, 0
 	for i, row := range rows {
-		n := 0
-		for _, f := range row {
-			n += image.Size(f.Value)
-		}
+		n := sizeOf(row)
 		if i > first && (i-first == limit || size+n > maxBytes) {
 			batches, first, size = append(batches, rows[first:i]), i, 0
 		}
 		size += n
 	}
 	return append(batches, rows[first:])
+}
+
+func sizeOf(rows ...image.Row) (size int) {
+	for _, row := range rows {
+		for _, f := range row {
+			size += image.Size(f.Value)
+		}
+	}
+	return size
 }
 
 // bisect writes rows with one statement or, if that violates a constraint, in halves. It adds those to blocked that
@@ -118,6 +127,9 @@ func (tx *transaction) try(ctx context.Context, table *schema.Table, rows []imag
 			}
 			err = errors.Join(tx.exec(ctx, end), err)
 		}()
+	}
+	if tx.batch != nil && sizeOf(rows...) <= maxDeferredBytes {
+		return dialect.ExecExpecting(ctx, tx.batch, st, int64(len(rows)))
 	}
 	if tx.how.Write != nil {
 		return tx.how.Write(ctx, tx.Session, table, rows, st)

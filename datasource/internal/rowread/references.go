@@ -82,9 +82,9 @@ func (r Reader) Referring(ctx context.Context, parent *schema.Table, rows image.
 	if err != nil {
 		return image.Image{}, err
 	}
-	img, err := r.inChunks(ctx, child, columns, values, func(chunk [][]any) (string, []any) {
+	img, err := r.inChunks(child, columns, values, func(chunk [][]any) (string, []any) {
 		return r.Dialect.WhereRefers(parent, key, chunk, 1)
-	})
+	}).run(ctx)
 	if err != nil {
 		return img, fmt.Errorf("read the rows of table %s that refer to table %s: %w", child.Name, parent.Name, err)
 	}

@@ -50,12 +50,55 @@ func (r Reader) Decode(table *schema.Table, columns []schema.Column, rows [][]an
 	return img, nil
 }
 
+// Lookup is a locking read of rows, which the caller may send together with other statements.
+type Lookup struct {
+	Queries []dialect.Statement
+
+	reader  Reader
+	table   *schema.Table
+	columns []schema.Column
+	// repeats means that a row is returned as often as its key was given.
+	repeats bool
+}
+
+// Decode converts the rows of each query.
+func (l Lookup) Decode(answers [][][]any) (image.Image, error) {
+	var values [][]any
+	if len(answers) == 1 {
+		values = answers[0]
+	} else {
+		values = slices.Concat(answers...)
+	}
+	rows, err := l.reader.Decode(l.table, l.columns, values, 0)
+	if err == nil && l.repeats {
+		_, rows, err = image.Split(l.table, rows, image.Image{})
+	}
+	return rows, err
+}
+
+func (l Lookup) run(ctx context.Context) (image.Image, error) {
+	answers := make([][][]any, len(l.Queries))
+	for i, q := range l.Queries {
+		rows, err := l.reader.Session.Query(ctx, q.SQL, q.Args...)
+		if err != nil {
+			return image.Image{}, err
+		}
+		answers[i] = rows
+	}
+	return l.Decode(answers)
+}
+
 // ByKeys reads and locks the rows with the given keys.
 func (r Reader) ByKeys(ctx context.Context, table *schema.Table, keys [][]any) (image.Image, error) {
+	return r.LookupKeys(table, keys).run(ctx)
+}
+
+// LookupKeys returns what ByKeys sends.
+func (r Reader) LookupKeys(table *schema.Table, keys [][]any) Lookup {
 	if r.Dialect.Capabilities().UnionLookups && len(keys) > 1 && len(keys) <= maxLookups {
-		return r.lookUp(ctx, table, keys)
+		return r.eachKey(table, keys)
 	}
-	return r.inChunks(ctx, table, image.Columns(table), keys, func(chunk [][]any) (string, []any) {
+	return r.inChunks(table, image.Columns(table), keys, func(chunk [][]any) (string, []any) {
 		return r.Dialect.WhereKeys("", table, chunk)
 	})
 }
@@ -63,26 +106,19 @@ func (r Reader) ByKeys(ctx context.Context, table *schema.Table, keys [][]any) (
 // maxLookups bounds the parts of a UNION.
 const maxLookups = 100
 
-// lookUp has a SELECT for each key. For a list of keys the optimizer may scan a small table, another index or a prefix
+// eachKey has a SELECT for each key. For a list of keys the optimizer may scan a small table, another index or a prefix
 // of the key, and so lock gaps and wait for the rows of others.
-func (r Reader) lookUp(ctx context.Context, table *schema.Table, keys [][]any) (image.Image, error) {
+func (r Reader) eachKey(table *schema.Table, keys [][]any) Lookup {
 	d, columns := r.Dialect, image.Columns(table)
 	head := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE "
 	parts := make([]string, len(keys))
 	var args []any
 	for i := range keys {
 		where, more := d.WhereKeys("", table, keys[i:i+1])
-		parts[i], args = head+where+d.NoLimit()+d.ForUpdate(dialect.LockRow, ""), append(args, more...)
+		parts[i] = head + where + d.NoLimit() + d.ForUpdate(dialect.LockRow, "")
+		args = append(args, more...)
 	}
-	values, err := r.Session.Query(ctx, d.UnionAll(parts), args...)
-	if err != nil {
-		return image.Image{}, err
-	}
-	rows, err := r.Decode(table, columns, values, 0)
-	if err == nil {
-		_, rows, err = image.Split(table, rows, image.Image{}) // keys may repeat
-	}
-	return rows, err
+	return Lookup{[]dialect.Statement{{SQL: d.UnionAll(parts), Args: args}}, r, table, columns, true}
 }
 
 // Current reads and locks those rows of an image that exist now.
@@ -94,23 +130,18 @@ func (r Reader) Current(ctx context.Context, table *schema.Table, rows image.Ima
 	return r.ByKeys(ctx, table, keys)
 }
 
-func (r Reader) inChunks(ctx context.Context, table *schema.Table, columns []schema.Column, values [][]any,
-	where func(chunk [][]any) (string, []any),
-) (image.Image, error) {
-	d, img := r.Dialect, image.Image{Table: table.FullName()}
-	lock := dialect.LockValues
+func (r Reader) inChunks(table *schema.Table, columns []schema.Column, values [][]any, where func(chunk [][]any) (string, []any)) Lookup {
+	d, lock := r.Dialect, dialect.LockValues
 	if r.exclusive {
 		lock = dialect.LockRow
 	}
+	l := Lookup{reader: r, table: table, columns: columns}
 	for chunk := range slices.Chunk(values, d.Capabilities().MaxKeys) {
 		condition, args := where(chunk)
-		part, err := r.Select(ctx, table, columns, table.Quoted(d.ID())+" WHERE "+condition+d.NoLimit()+d.ForUpdate(lock, ""), args)
-		if err != nil {
-			return image.Image{}, err
-		}
-		img.Rows = append(img.Rows, part.Rows...)
+		query := "SELECT " + d.SelectList("", columns) + " FROM " + table.Quoted(d.ID()) + " WHERE " + condition + d.NoLimit() + d.ForUpdate(lock, "")
+		l.Queries = append(l.Queries, dialect.Statement{SQL: query, Args: args})
 	}
-	return img, nil
+	return l
 }
 
 // Keys lists the primary keys of an image's rows.

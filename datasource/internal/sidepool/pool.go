@@ -126,11 +126,7 @@ func (p *Pool) InTransaction(ctx context.Context, work func(dialect.Session) err
 				return nil
 			}
 		}
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
-		defer cancel()
-		if _, failed := s.Exec(ctx, "ROLLBACK"); failed != nil {
-			s.Discard()
-		}
+		s.Rollback(ctx)
 		return err
 	})
 }

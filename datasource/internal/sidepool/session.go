@@ -97,6 +97,15 @@ func (s *Session) Commit(f func(conn any) error) error {
 	return err
 }
 
+// Rollback ends the transaction, or else the connection. It runs even if ctx has ended.
+func (s *Session) Rollback(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupWait)
+	defer cancel()
+	if _, err := s.Exec(ctx, "ROLLBACK"); err != nil {
+		s.Discard()
+	}
+}
+
 // Discard closes the connection, which ends its transaction.
 func (s *Session) Discard() {
 	_ = s.conn.Raw(func(any) error { return driver.ErrBadConn }) // it returns the same error

@@ -65,7 +65,8 @@ func (l *Log) Take(ctx context.Context, s dialect.Session, key Key) (*Stored, er
 		return nil, fmt.Errorf("%w: it names branch %d of %s", undo.ErrUndecodable, stored.BranchID, stored.XID)
 	}
 	where, args := l.table.Where(append(parts, key))
-	n, err := s.Exec(ctx, "DELETE FROM "+l.table.Name()+" WHERE "+where, args...)
+	remove := dialect.Statement{SQL: "DELETE FROM " + l.table.Name() + " WHERE " + where, Args: args}
+	n, err := dialect.ExecExpecting(ctx, s, remove, int64(len(parts)+1))
 	if err == nil && n <= int64(len(parts)) { // a repeated request would undo it again
 		err = errors.New("the undo record cannot be deleted: remove the policies, rules and triggers of undo_log")
 	}

@@ -81,6 +81,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	product, _ := dialect.QueryText(ctx, s, "select @@version_comment limit 1") // the spelling that proxies answer themselves
 	imitation := dialect.ImitatesMySQL(product + dialect.Text(rows[0][2]))
 	d.caps.OneTrip = d.caps.Pipelining && !imitation
+	d.caps.CountChecks = d.caps.OneTrip
 	if !imitation { // which may accept a setting, and fail later statements for it
 		d.probeTimeLimits(ctx, s)
 	}

@@ -64,6 +64,7 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	// Pgpool-II routes the statements of a batch to different servers, and may then hang. Only it knows this command.
 	_, unknown := s.Exec(ctx, "SHOW pool_version")
 	d.caps.Pipelining = unknown != nil
+	d.caps.CountChecks = d.caps.Pipelining
 	return resourceID, nil
 }
 

@@ -58,6 +58,9 @@ func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []st
 	if probe.Lock == "" && len(probe.Queries) == 0 {
 		return
 	}
+	if p := c.session.Pipeline(); p != nil && p.Accepts(dialect.Statement{}) {
+		probe = probe.Pipelined()
+	}
 	if !c.tx.Restartable() { // its snapshot may hide a migration
 		probe.Outside = c.session.Outside()
 	}

@@ -87,7 +87,7 @@ func inOneTrip(ctx context.Context, s *Step) (session.Result, error) {
 func (t *oneTrip) assemble() {
 	literals := t.TakesLiterals(t.Request.SQL)
 	t.change = pipeline.Change{
-		Begin: t.Session.BeginDue(), Prepared: t.Request.Prepared, ZeroGenerates: t.plan.ZeroGenerates,
+		Begin: t.Session.BeginDue(), Prepared: t.Request.Prepared, ZeroGenerates: t.plan.ZeroGenerates, Summarized: t.plan.Summarized,
 		Statement: pipeline.Part{Statement: t.Request.Command(session.Discard).Statement, Literals: literals},
 	}
 	query := func(q dialect.Statement) []pipeline.Part {
@@ -141,7 +141,7 @@ func (t *oneTrip) failed(ctx context.Context, answers pipeline.Answers, err erro
 		return fmt.Errorf("before image of table %s: %w", t.Targets[0].Table.Name, wrap.Unanswered(err))
 	case !reached, !usable, answers.Rejected: // it keeps its locks, as on the bare driver
 		return err
-	case answers.Unbound, answers.Ran && class.Is(dialect.NotCommitted):
+	case answers.Unbound, (answers.Ran || t.plan.Summarized) && class.Is(dialect.NotCommitted): // it may be the after image's
 		return cmp.Or(t.revert(ctx, err), errStepwise)
 	}
 	// The statement may have run, and the query for its count have failed. If it cannot be reverted, Changed says so.

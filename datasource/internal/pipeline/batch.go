@@ -1,0 +1,109 @@
+package pipeline
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"slices"
+	"strconv"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/wrap"
+)
+
+// Batcher is a Pipeline on which the server itself checks the counts of writes, so that COMMIT can travel with them.
+type Batcher interface {
+	// Batch sends as many of the first steps as fit into one round trip, which may be none. It returns an answer for
+	// each of these: the rows of a query, or nil. After an error the transaction must be rolled back.
+	Batch(ctx context.Context, steps []Step) (answers [][][]any, err error)
+}
+
+// Step is one of AT's own statements in a batch.
+type Step struct {
+	dialect.Statement
+	Kind StepKind
+	// Count is the number of rows that a Write must affect. With any other it fails.
+	Count int64
+}
+
+// StepKind says what a statement answers.
+type StepKind uint8
+
+// The kinds of step.
+const (
+	// Command has no answer, like BEGIN or SET.
+	Command StepKind = iota
+	// Query has rows.
+	Query
+	// Write is an INSERT, UPDATE or DELETE without RETURNING.
+	Write
+)
+
+func (p Pgx) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
+	var batch pgx.Batch
+	answers := make([][][]any, len(steps))
+	for i, s := range steps {
+		if s.Kind == Write {
+			s.Statement = withCountCheck(s)
+		}
+		queued := batch.Queue(s.SQL, s.Args...)
+		if s.Kind == Query {
+			queued.Query(func(rows pgx.Rows) (err error) {
+				answers[i], err = pgx.CollectRows(rows, pgx.CollectableRow.Values)
+				return err
+			})
+		}
+	}
+	return answers, p.SendBatch(ctx, &batch).Close()
+}
+
+// withCountCheck has PostgreSQL divide by zero if a write affects another number of rows.
+func withCountCheck(s Step) dialect.Statement {
+	args := append(slices.Clip(s.Args), s.Count)
+	check := "SELECT 1 / (pg_catalog.count(*) = $" + strconv.Itoa(len(args)) + "::bigint)::int FROM qiao_written"
+	return dialect.Statement{SQL: "WITH qiao_written AS (" + s.SQL + " RETURNING 1) " + check, Args: args}
+}
+
+func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error) {
+	// It keeps no statement prepared: those of a rollback seldom come again, and it changes the time zone under them.
+	b := binder{argumentFormat: c.format}
+	var bound Bound
+	sent, queries := 0, 0
+	for _, s := range steps {
+		args, err := wrap.Bind(c.mysqlConn, s.Args)
+		if err != nil || !b.add(Part{s.Statement, true}, args) {
+			break
+		}
+		if s.Kind == Write {
+			b.statements = append(b.statements, "SET "+overflowIf("ROW_COUNT() <> "+strconv.FormatInt(s.Count, 10)))
+		}
+		longer, fits := b.bound()
+		if !fits {
+			break
+		}
+		bound = longer
+		sent++
+		if s.Kind == Query {
+			queries++
+		}
+	}
+	if sent == 0 {
+		return nil, nil
+	}
+	results, err := c.sendBound(ctx, nil, bound, queries)
+	if errors.Is(err, driver.ErrSkip) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	answers := make([][][]any, sent)
+	for i := range answers {
+		if steps[i].Kind == Query {
+			answers[i], results = results[0], results[1:]
+		}
+	}
+	return answers, nil
+}

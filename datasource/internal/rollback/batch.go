@@ -1,0 +1,146 @@
+package rollback
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
+	"github.com/qiao-tx/qiao/datasource/internal/sidepool"
+)
+
+// maxSteps bounds the statements of one round trip.
+const maxSteps = 64
+
+// batch is a dialect.Session in a transaction, which holds statements back until an answer is needed. They keep their
+// order, and nothing but further queries is sent behind a query whose answer has not been judged.
+type batch struct {
+	conn     *sidepool.Session
+	steps    []pipeline.Step
+	verdicts []verdict
+	// failure is the first error. Statements that seemed to succeed are lost with it, so every later call fails too.
+	failure error
+}
+
+// verdict judges the answers to the steps from first to before end.
+type verdict struct {
+	first, end int
+	judge      func(answers [][][]any) error
+}
+
+var _ dialect.WriteDeferrer = (*batch)(nil)
+
+// beginBatch returns nil if the driver cannot pipeline.
+func beginBatch(conn *sidepool.Session, d dialect.Dialect) *batch {
+	var can bool
+	_ = conn.Raw(func(c any) error { // a connection that is gone cannot
+		_, can = pipeline.Of(c).(pipeline.Batcher)
+		return nil
+	})
+	if !can {
+		return nil
+	}
+	return &batch{conn: conn, steps: []pipeline.Step{{Statement: dialect.Statement{SQL: d.Begin()}}}}
+}
+
+// deferQueries has judge called when the rows of each query have arrived. Its error fails the batch.
+func (b *batch) deferQueries(queries []dialect.Statement, judge func(answers [][][]any) error) {
+	first := len(b.steps)
+	for _, q := range queries {
+		b.steps = append(b.steps, pipeline.Step{Statement: q, Kind: pipeline.Query})
+	}
+	b.verdicts = append(b.verdicts, verdict{first, len(b.steps), judge})
+}
+
+func (b *batch) DeferWrite(ctx context.Context, write dialect.Statement, count int64) error {
+	return b.add(ctx, pipeline.Step{Statement: write, Kind: pipeline.Write, Count: count})
+}
+
+func (b *batch) deferCommand(ctx context.Context, command string) error {
+	return b.add(ctx, pipeline.Step{Statement: dialect.Statement{SQL: command}})
+}
+
+func (b *batch) add(ctx context.Context, step pipeline.Step) error {
+	if err := b.settle(ctx); err != nil {
+		return err
+	}
+	b.steps = append(b.steps, step)
+	return nil
+}
+
+func (b *batch) Query(ctx context.Context, query string, args ...any) (rows [][]any, err error) {
+	if err := b.settle(ctx); err != nil {
+		return nil, err
+	}
+	if len(b.steps) == 0 {
+		return b.conn.Query(ctx, query, args...)
+	}
+	b.deferQueries([]dialect.Statement{{SQL: query, Args: args}}, func(answers [][][]any) error {
+		rows = answers[0]
+		return nil
+	})
+	err = b.flush(ctx)
+	return rows, err
+}
+
+func (b *batch) Exec(ctx context.Context, query string, args ...any) (int64, error) {
+	if err := b.flush(ctx); err != nil {
+		return 0, err
+	}
+	return b.conn.Exec(ctx, query, args...)
+}
+
+func (b *batch) commit(ctx context.Context) error {
+	if err := b.deferCommand(ctx, "COMMIT"); err != nil {
+		return err
+	}
+	return b.flush(ctx)
+}
+
+// settle returns when all deferred queries have been judged.
+func (b *batch) settle(ctx context.Context) error {
+	if len(b.verdicts) == 0 {
+		return b.failure
+	}
+	return b.flush(ctx)
+}
+
+// flush sends all steps, and judges their answers. A verdict may send further queries.
+func (b *batch) flush(ctx context.Context) error {
+	steps, verdicts := b.steps, b.verdicts
+	b.steps, b.verdicts = nil, nil
+	var answers [][][]any
+	for b.failure == nil && len(answers) < len(steps) {
+		rest := steps[len(answers):]
+		var more [][][]any
+		more, b.failure = b.send(ctx, rest[:min(len(rest), maxSteps)])
+		answers = append(answers, more...)
+	}
+	for _, v := range verdicts {
+		if b.failure == nil {
+			b.failure = v.judge(answers[v.first:v.end])
+		}
+	}
+	return b.failure
+}
+
+// send runs at least the first step.
+func (b *batch) send(ctx context.Context, steps []pipeline.Step) (answers [][][]any, err error) {
+	err = b.conn.Raw(func(c any) (err error) {
+		answers, err = pipeline.Of(c).(pipeline.Batcher).Batch(ctx, steps)
+		return err
+	})
+	if err != nil || len(answers) > 0 {
+		return answers, err
+	}
+	s := steps[0]
+	if s.Kind == pipeline.Query {
+		rows, err := b.conn.Query(ctx, s.SQL, s.Args...)
+		return [][][]any{rows}, err
+	}
+	count, err := b.conn.Exec(ctx, s.SQL, s.Args...)
+	if err == nil && s.Kind == pipeline.Write && count != s.Count {
+		err = fmt.Errorf("a write has affected %d rows instead of %d", count, s.Count)
+	}
+	return [][][]any{nil}, err
+}

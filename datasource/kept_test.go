@@ -1,0 +1,74 @@
+package datasource_test
+
+import (
+	"database/sql"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// once runs a statement in a local transaction, and returns the note's body after it.
+func (n *notes) once(statement string, args ...any) (body string) {
+	n.local(func(tx *sql.Tx) {
+		_, err := tx.Exec(statement, args...)
+		require.NoError(n.t, err)
+		body = valueOf(n.t, tx, "SELECT body FROM note WHERE id = 1")
+	})
+	return body
+}
+
+func (n *notes) prepares() int { return counted(n.t, n.db, "Com_prepare_sql") }
+
+func TestStatementsStayPrepared(t *testing.T) {
+	const update = "UPDATE note SET body = CONCAT(?, ' ', ?, ' ', ?) WHERE id = 1"
+	onNotes(t, "", func(t *testing.T, n *notes) {
+		n.once(update, "订单", "0.10", time.Now())
+		before := n.prepares()
+		require.Positive(t, before)
+		assert.Equal(t, `it's\ 1.25 2001-02-03 04:05:06`, n.once(update, `it's\`, "1.25", time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)))
+		assert.Equal(t, before, n.prepares())
+
+		for round := range 2 {
+			for i := range 40 {
+				assert.Equal(t, fmt.Sprint("订", i), n.once(fmt.Sprintf("UPDATE note SET body = CONCAT(?, %d) WHERE id = 1", i), "订"), round)
+			}
+		}
+		kept := 0
+		for i := range 40 {
+			if _, err := n.db.Exec(fmt.Sprint("DEALLOCATE PREPARE qiao_kept_", i)); err == nil {
+				kept++
+			}
+		}
+		assert.GreaterOrEqual(t, kept, 8)
+		assert.LessOrEqual(t, kept, 32)
+	})
+}
+
+func TestAKeptStatementMeansWhatANewOneWould(t *testing.T) {
+	onNotes(t, "", func(t *testing.T, n *notes) {
+		const either = "UPDATE note SET body = (? || ?) WHERE id = 1"
+		assert.Equal(t, "1", n.once(either, "1", "2"))
+		n.set("sql_mode = 'PIPES_AS_CONCAT'")
+		for range 2 {
+			assert.Equal(t, "12", n.once(either, "1", "2"))
+		}
+
+		const sum = "UPDATE note SET body = ? + 9007199254740993 WHERE id = 1"
+		n.once(sum, 0.5)
+		assert.Equal(t, "9007199254740995", n.once(sum, 2), "an integer after a float")
+	})
+}
+
+func TestAKeptStatementMayBeGone(t *testing.T) {
+	onNotes(t, "", func(t *testing.T, n *notes) {
+		n.once(updateNote, "订")
+		_, err := n.db.Exec("DEALLOCATE PREPARE qiao_kept_0")
+		require.NoError(t, err)
+		for _, body := range []string{"单", "货"} {
+			assert.Equal(t, body, n.once(updateNote, body))
+		}
+	})
+}
