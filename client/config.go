@@ -85,7 +85,8 @@ type Config struct {
 	// encoding/json does. By default an integer is an int64, so that ids beyond 2^53 keep their digits.
 	FloatNumbers bool
 	// OrderConcurrency is how many phase-two requests run at once for each resource. By default 16 do, not counting
-	// those that have run for 2 s, and 64 in all: so a few calls that hang do not hold up the others.
+	// those that have run for 2 s, and 64 in all: so a few calls that hang do not hold up the others. Commits of AT
+	// that wait for the shared deletion of their undo records do not count.
 	OrderConcurrency int
 	// OrderTimeout bounds one phase-two request: the resource's context ends then. The coordinator retries a request
 	// that failed. Default 60 s.

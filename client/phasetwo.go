@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -156,11 +157,22 @@ func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
 	}
 }
 
+// park lets another task start in place of one that only waits.
+func (d *dispatcher) park(ctx context.Context, l *taskQueue, o *task) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !o.parked { // else it may have ended
+		l.park(o)
+		d.schedule(ctx, l)
+	}
+}
+
 // run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
 // over another.
 func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message protocol.Message) {
 	call, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
+	call = phasetwo.WithPark(call, func() { d.park(ctx, l, o) })
 	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(ctx, l, o) })
 	answer := d.execute(call, message, o.key)
 	slow := !timer.Stop()

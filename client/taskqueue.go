@@ -47,6 +47,8 @@ type task struct {
 	slowRetry bool
 	// prompt: the task is running, and counts towards limits.prompt.
 	prompt bool
+	// parked: the task has started, and counts towards no limit.
+	parked bool
 }
 
 type taskKey struct {
@@ -61,6 +63,7 @@ type taskQueue struct {
 	limits   limits
 	// running counts what limits bounds.
 	running limits
+	parked  int
 	// waiting and slowRetries are the tasks that have not started.
 	waiting, slowRetries []*task
 	arrived              uint64
@@ -72,7 +75,7 @@ type taskQueue struct {
 
 func (q *taskQueue) length() int { return len(q.waiting) + len(q.slowRetries) }
 
-func (q *taskQueue) idle() bool { return q.running.total == 0 && q.length() == 0 }
+func (q *taskQueue) idle() bool { return q.running.total == 0 && q.parked == 0 && q.length() == 0 }
 
 // add queues a task unless the queue is full. Slow retries may fill only half of it.
 func (q *taskQueue) add(t *task) bool {
@@ -134,13 +137,24 @@ func (q *taskQueue) demote(t *task) {
 	}
 }
 
-// finish removes a task that start has returned.
-func (q *taskQueue) finish(t *task) {
+// park stops counting a task as running.
+func (q *taskQueue) park(t *task) {
+	if t.parked {
+		return
+	}
 	q.demote(t)
 	q.running.total--
 	if t.slowRetry {
 		q.running.slowRetries--
 	}
+	t.parked = true
+	q.parked++
+}
+
+// finish removes a task that start has returned.
+func (q *taskQueue) finish(t *task) {
+	q.park(t)
+	q.parked--
 	delete(q.accepted, t.key)
 }
 

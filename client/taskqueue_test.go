@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/rpc"
@@ -21,6 +22,7 @@ import (
 type hangingAction struct {
 	t           *testing.T
 	coordinator *rpc.Conn
+	parks       bool
 
 	mu            sync.Mutex
 	running, peak int
@@ -38,6 +40,9 @@ func (a *hangingAction) Commit(ctx context.Context, b rm.Branch) (protocol.Branc
 	defer a.count(b.ID, -1)
 	if b.ID == 0 {
 		return protocol.BranchPhaseTwoCommitted, nil
+	}
+	if a.parks {
+		phasetwo.Park(ctx)
 	}
 	<-ctx.Done()
 	return protocol.BranchPhaseTwoCommitFailedRetryable, ctx.Err()
@@ -121,6 +126,15 @@ func TestRetriesOfHangingCallsLeaveRoomForOthers(t *testing.T) {
 		for branch := range int64(hanging) {
 			require.Greater(t, a.calls[1+branch], 1, "every branch is retried")
 		}
+	})
+}
+
+func TestParkedCallsDelayNoOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := serveHangingAction(t, Config{OrderConcurrency: 1})
+		a.parks = true
+		a.hang(100)
+		require.Zero(t, a.delay())
 	})
 }
 

@@ -4,16 +4,17 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/phasetwo"
 )
 
 const (
 	// maxBatch bounds the rows that one statement deletes, and deleteTimeout its time.
 	maxBatch      = 1000
 	deleteTimeout = 5 * time.Second
-	// A statement waits up to maxLinger for up to lingerBatch records. Each occupies a worker of the client, which by
-	// default has 16 for commits and rollbacks together.
-	maxLinger   = 30 * time.Millisecond
-	lingerBatch = 12
+	// A statement waits up to maxLinger for up to lingerBatch records. For many more it would have to be prepared.
+	maxLinger   = 200 * time.Millisecond
+	lingerBatch = 40
 	// lingerBackoff is how long statements do not wait after one has waited in vain.
 	lingerBackoff = 20 * maxLinger
 	// closeGrace is how long a statement may go on after close.
@@ -64,6 +65,7 @@ func (d *deleter) remove(ctx context.Context, w *deletion) error {
 	w.done = make(chan error, 1)
 	select {
 	case d.queue <- w:
+		phasetwo.Park(ctx) // or else a batch would keep rollbacks waiting
 	case <-d.closed:
 		return ErrClosed
 	case <-ctx.Done():

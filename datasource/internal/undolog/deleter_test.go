@@ -100,7 +100,7 @@ func TestDeleterLingersOnlyUnderLoad(t *testing.T) {
 		for _, load := range []struct {
 			every time.Duration
 			batch int
-		}{{time.Millisecond, 8}, {11 * time.Millisecond, 2}} {
+		}{{time.Millisecond, 30}, {50 * time.Millisecond, 3}} {
 			var callers sync.WaitGroup
 			statements = 0
 			for range records {
