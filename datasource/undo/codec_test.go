@@ -154,7 +154,7 @@ func TestMomentsAreInTheZoneOfJava(t *testing.T) {
 	shanghai, err := time.LoadLocation("Asia/Shanghai")
 	require.NoError(t, err)
 	c := Codec{Zone: shanghai}
-	raw, err := c.encodeValue(93, image.DateTime("2024-05-06 15:08:09.123456"))
+	raw, err := c.appendValue(nil, 93, image.DateTime("2024-05-06 15:08:09.123456"))
 	require.NoError(t, err)
 	assert.JSONEq(t, `["java.time.LocalDateTime",[1714979289123,123456000]]`, string(raw))
 	v, err := c.decodeValue(raw)
@@ -169,7 +169,7 @@ func TestOldDatesAreInTheStandardTimeOfJava(t *testing.T) {
 		location, err := time.LoadLocation(zone)
 		require.NoError(t, err)
 		c := Codec{Zone: location}
-		raw, err := c.encodeValue(91, image.Date("1583-01-01"))
+		raw, err := c.appendValue(nil, 91, image.Date("1583-01-01"))
 		require.NoError(t, err)
 		assert.Equal(t, fmt.Sprintf(`["java.sql.Date",%d]`, ms), string(raw))
 		v, err := c.decodeValue(raw)
@@ -209,7 +209,7 @@ func TestValuesOnTheWire(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			codec := Codec{Zone: berlin}
-			raw, err := codec.encodeValue(c.typ, c.v)
+			raw, err := codec.appendValue(nil, c.typ, c.v)
 			require.NoError(t, err)
 			assert.Equal(t, c.want, string(raw))
 			back, err := codec.decodeValue(raw)
@@ -230,7 +230,7 @@ func TestEveryValueComesBack(t *testing.T) {
 	)
 	rapid.Check(t, func(t *rapid.T) {
 		v := value.Draw(t, "value")
-		raw, err := Codec{}.encodeValue(rapid.SampledFrom([]int{12, 2004, 2005}).Draw(t, "type"), v)
+		raw, err := Codec{}.appendValue(nil, rapid.SampledFrom([]int{12, 2004, 2005}).Draw(t, "type"), v)
 		require.NoError(t, err)
 		require.True(t, json.Valid(raw), "%s", raw)
 		back, err := Codec{}.decodeValue(raw)
@@ -381,7 +381,7 @@ func TestClassNamesOfOldJava(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, r, back)
 
-	raw, err := Codec{Package: IOPackage}.encodeValue(93, image.Timestamp("2024-01-01 00:00:00"))
+	raw, err := Codec{Package: IOPackage}.appendValue(nil, 93, image.Timestamp("2024-01-01 00:00:00"))
 	require.NoError(t, err)
 	assert.Equal(t, `["java.sql.Timestamp",[1704067200000,0]]`, string(raw), "Seata 1.4 reads a number as NULL")
 }

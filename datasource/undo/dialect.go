@@ -17,7 +17,7 @@ type dialect struct {
 	generatesForZero bool
 }
 
-// fieldEncoder completes w with the value of f.
+// fieldEncoder completes w, whose Value is an empty buffer, with the value of f.
 type fieldEncoder func(c Codec, f image.Field, w *wireField) error
 
 var dialects = map[schema.Dialect]dialect{

@@ -20,6 +20,7 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
 	}
 	w := &writer{c: c, out: make([]byte, 0, min(size, MaxSize))}
+	w.field.Value = make([]byte, 0, 128)
 	w.object(classLog).raw(`,"xid":`).text(r.XID).raw(`,"branchId":`).number(r.BranchID).raw(`,"sqlUndoLogs":` + listStart)
 	for i, e := range r.Entries {
 		w.comma(i).entry(e)
@@ -42,7 +43,7 @@ type writer struct {
 	c     Codec
 	out   []byte
 	err   error     // the first one
-	field wireField // reused, or each field would be allocated
+	field wireField // reused with the buffer of its Value, or each field would be allocated
 }
 
 func (w *writer) entry(e Entry) {
@@ -107,10 +108,11 @@ func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
 	if isMoment {
 		f.Value = moment.Local
 	}
-	if w.field = (wireField{Type: f.Type}); encode != nil {
+	w.field = wireField{Type: f.Type, Value: w.field.Value[:0]}
+	if encode != nil {
 		err = encode(w.c, f, &w.field)
 	} else {
-		w.field.Value, err = w.c.encodeValue(f.Type, f.Value)
+		w.field.Value, err = w.c.appendValue(w.field.Value, f.Type, f.Value)
 	}
 	keyType := keyNone
 	if f.Key {
@@ -156,9 +158,9 @@ func (w *writer) text(s string) *writer {
 func (w *writer) json(encoded []byte) { w.out = append(w.out, encoded...) }
 
 func (w *writer) value(v any) {
-	encoded, err := marshal(v)
+	var err error
+	w.out, err = appendJSON(w.out, v)
 	w.fail(err)
-	w.json(encoded)
 }
 
 func (w *writer) fail(err error) {
@@ -169,22 +171,16 @@ func (w *writer) fail(err error) {
 
 func (c Codec) javaPackage() string { return cmp.Or(c.Package, ApachePackage) }
 
-// marshal writes JSON without escaping for HTML.
-func marshal(v any) ([]byte, error) {
-	switch v := v.(type) { // the most frequent ones
-	case nil:
-		return []byte("null"), nil
-	case int32:
-		return strconv.AppendInt(nil, int64(v), 10), nil
-	case int64:
-		return strconv.AppendInt(nil, v, 10), nil
+// appendJSON writes JSON without escaping for HTML.
+func appendJSON(dst []byte, v any) ([]byte, error) {
+	switch v := v.(type) {
 	case json.RawMessage:
-		return v, nil
+		return append(dst, v...), nil
 	case string:
-		return jsontext.AppendQuote(nil, v)
+		return jsontext.AppendQuote(dst, v)
 	}
-	var b bytes.Buffer
-	encoder := json.NewEncoder(&b)
+	b := bytes.NewBuffer(dst)
+	encoder := json.NewEncoder(b)
 	encoder.SetEscapeHTML(false)
 	err := encoder.Encode(v)
 	return bytes.TrimSuffix(b.Bytes(), []byte("\n")), err

@@ -18,13 +18,13 @@ import (
 // that is another, the value itself.
 func (c Codec) mysqlAfter(f image.Field, w *wireField) (err error) {
 	read := image.AsJavaReads(f.Type, f.Value)
-	if w.Value, err = c.encodeValue(f.Type, read); err != nil || image.Equal(read, f.Value) {
+	if w.Value, err = c.appendValue(w.Value, f.Type, read); err != nil || image.Equal(read, f.Value) {
 		return err
 	}
 	if t, ok := f.Value.(image.Time); ok {
 		w.Value = c.withMillis(string(t), w.Value)
 	}
-	w.Exact, err = c.encodeValue(f.Type, f.Value)
+	w.Exact, err = c.appendValue(nil, f.Type, f.Value)
 	return err
 }
 
@@ -36,11 +36,7 @@ func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
 	if err != nil {
 		return whole
 	}
-	value, err := typed(classDate, t.UnixMilli())
-	if err != nil {
-		return whole
-	}
-	return value
+	return appendTypedInt(nil, classDate, t.UnixMilli())
 }
 
 // mysqlBefore writes a value from which Java's driver makes exactly that value
@@ -50,7 +46,7 @@ func (c Codec) mysqlBefore(f image.Field, w *wireField) (err error) {
 	if !f.Key {
 		w.Type, value = c.restorable(f.Type, f.Value)
 	}
-	w.Value, err = c.encodeValue(w.Type, value)
+	w.Value, err = c.appendValue(w.Value, w.Type, value)
 	return err
 }
 

@@ -56,19 +56,19 @@ type (
 	}
 )
 
-// encodePostgres writes the values that only PostgreSQL has.
-func (c Codec) encodePostgres(v any) (json.RawMessage, error) {
+// appendPostgres writes the values that only PostgreSQL has.
+func (c Codec) appendPostgres(dst []byte, v any) ([]byte, error) {
 	switch v := v.(type) {
 	case image.Instant:
-		return Codec{Package: c.Package}.encodeMoment(classTimestamp, string(v)) // Java's Timestamp is a moment, whatever the zone
+		return Codec{Package: c.Package}.appendMoment(dst, classTimestamp, string(v)) // Java's Timestamp is a moment, whatever the zone
 	case image.UUID:
-		return typed(classUUID, string(v))
+		return appendTyped(dst, classUUID, string(v))
 	case image.Object:
-		return marshal(wireObject{Class: classPGobject, Type: v.Type, Value: v.Text})
+		return appendJSON(dst, wireObject{Class: classPGobject, Type: v.Type, Value: v.Text})
 	case image.Interval:
-		return encodeInterval(v)
+		return appendInterval(dst, v)
 	case image.Array:
-		return c.encodeArray(v)
+		return c.appendArray(dst, v)
 	}
 	return nil, fmt.Errorf("a %T has no Java form", v)
 }
@@ -80,20 +80,20 @@ const (
 	microsPerHour   = 60 * microsPerMinute
 )
 
-// encodeInterval divides an interval into the fields that pgjdbc keeps.
-func encodeInterval(i image.Interval) (json.RawMessage, error) {
+// appendInterval divides an interval into the fields that pgjdbc keeps.
+func appendInterval(dst []byte, i image.Interval) ([]byte, error) {
 	w := wireInterval{
 		Class: classPGInterval, Type: "interval", Years: int64(i.Months / 12), Months: int64(i.Months % 12), Days: int64(i.Days),
 		Hours: i.Micros / microsPerHour, Minutes: i.Micros % microsPerHour / microsPerMinute,
 		WholeSeconds: i.Micros % microsPerMinute / microsPerSecond, MicroSeconds: i.Micros % microsPerSecond,
 	}
 	if w.Hours > math.MaxInt32 || w.Hours < math.MinInt32 { // more than that class holds: above all 'infinity', which PostgreSQL has since version 17
-		return marshal(wireObject{Class: classPGobject, Type: "interval", Value: i.String()})
+		return appendJSON(dst, wireObject{Class: classPGobject, Type: "interval", Value: i.String()})
 	}
 	seconds := decimalSeconds(w.WholeSeconds, w.MicroSeconds)
 	w.Seconds = json.Number(seconds)
 	w.Value = fmt.Sprintf("%d years %d mons %d days %d hours %d mins %s secs", w.Years, w.Months, w.Days, w.Hours, w.Minutes, seconds)
-	return marshal(w)
+	return appendJSON(dst, w)
 }
 
 // decimalSeconds writes seconds with at least one digit of their fraction.
@@ -186,20 +186,20 @@ var arrayElements = map[string]struct {
 	"float4": {classFloat, 7}, "float8": {classDouble, 8},
 }
 
-// encodeArray writes an array in Java's form, or as its text when that has no
+// appendArray writes an array in Java's form, or as its text when that has no
 // place for it: an array of arrays, which Java itself cannot read back, or one
 // with a NaN among numbers.
-func (c Codec) encodeArray(a image.Array) (json.RawMessage, error) {
+func (c Codec) appendArray(dst []byte, a image.Array) ([]byte, error) {
 	of, known := arrayElements[a.Elements]
 	elements, flat := splitArray(a.Text)
 	if !known || !flat || (of.class == classBigDecimal || of.class == classFloat || of.class == classDouble) && slices.ContainsFunc(elements, noNumber) {
-		return marshal(a.Text)
+		return appendJSON(dst, a.Text)
 	}
 	outer := make([]json.RawMessage, len(elements))
 	inner := make([]json.RawMessage, len(elements))
 	for i, e := range elements {
 		if outer[i] = json.RawMessage("null"); e != nil {
-			value, err := encodeElement(of.class, *e)
+			value, err := appendElement(nil, of.class, *e)
 			if err != nil {
 				return nil, err
 			}
@@ -213,37 +213,37 @@ func (c Codec) encodeArray(a image.Array) (json.RawMessage, error) {
 	class := "[L" + of.class + ";"
 	w := wireArray{Class: c.javaPackage() + classPath + arrayClass, BaseType: of.jdbc, BaseName: a.Elements}
 	var err error
-	if w.Elements, err = typed(class, outer); err != nil {
+	if w.Elements, err = appendTyped(nil, class, outer); err != nil {
 		return nil, err
 	}
-	if w.Array, err = typed(class, inner); err != nil {
+	if w.Array, err = appendTyped(nil, class, inner); err != nil {
 		return nil, err
 	}
-	return marshal(w)
+	return appendJSON(dst, w)
 }
 
-func encodeElement(class, text string) (json.RawMessage, error) {
+func appendElement(dst []byte, class, text string) ([]byte, error) {
 	switch class {
 	case classString:
-		return encodeString(0, text)
+		return appendString(dst, 0, text)
 	case classBoolean:
-		return marshal(text == "t")
+		return appendJSON(dst, text == "t")
 	case classInteger, classShort, classLong:
 		n, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || class == classInteger {
-			return json.RawMessage(text), err
+			return append(dst, text...), err
 		}
-		return typed(class, n)
+		return appendTypedInt(dst, class, n), nil
 	case classFloat, classDouble:
 		f, err := strconv.ParseFloat(text, 64)
 		if err != nil {
 			return nil, err
 		}
-		return encodeFloat(class, f, map[string]int{classFloat: 32, classDouble: 64}[class])
+		return appendFloat(dst, class, f, map[string]int{classFloat: 32, classDouble: 64}[class])
 	case classUUID:
-		return typed(class, text)
+		return appendTyped(dst, class, text)
 	}
-	return encodeDecimal(text)
+	return appendDecimal(dst, text)
 }
 
 func noNumber(text *string) bool { return text != nil && !isNumber(*text) }

@@ -7,11 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
+
+	"github.com/go-json-experiment/json/jsontext"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -72,47 +73,51 @@ func (c Codec) zone() *time.Location {
 	return c.Zone
 }
 
-// encodeValue writes a value in the class that Java's driver would give it. A
+// appendValue writes a value in the class that Java's driver would give it. A
 // date or time that this class cannot hold exactly (a zero date, 25:00:00, an
 // hour that daylight saving skips) is written as text: it comes back unchanged
 // here, and Java refuses it as dirty instead of restoring something else.
-func (c Codec) encodeValue(jdbcType int, v any) (json.RawMessage, error) {
+func (c Codec) appendValue(dst []byte, jdbcType int, v any) ([]byte, error) {
 	switch v := v.(type) {
-	case nil, bool, int32:
-		return marshal(v)
+	case nil:
+		return append(dst, "null"...), nil
+	case bool:
+		return strconv.AppendBool(dst, v), nil
+	case int32:
+		return strconv.AppendInt(dst, int64(v), 10), nil
 	case int64:
-		return typed(classLong, v)
+		return appendTypedInt(dst, classLong, v), nil
 	case uint64:
-		return typed(classBigInteger, v)
+		return appendTyped(dst, classBigInteger, v)
 	case float32:
-		return encodeFloat(classFloat, float64(v), 32)
+		return appendFloat(dst, classFloat, float64(v), 32)
 	case float64:
-		return encodeFloat(classDouble, v, 64)
+		return appendFloat(dst, classDouble, v, 64)
 	case string:
-		return encodeString(jdbcType, v)
+		return appendString(dst, jdbcType, v)
 	case []byte:
 		class := classBytes
 		if jdbcType == jdbcBlob {
 			class = classBlob
 		}
-		return typed(class, base64.StdEncoding.EncodeToString(v))
+		return appendTyped(dst, class, base64.StdEncoding.EncodeToString(v))
 	case image.Decimal:
-		return encodeDecimal(string(v))
+		return appendDecimal(dst, string(v))
 	case image.Time:
 		if isTimeOfDay(string(v)) {
-			return typed(classSQLTime, string(v))
+			return appendTyped(dst, classSQLTime, string(v))
 		}
-		return marshal(string(v))
+		return jsontext.AppendQuote(dst, v)
 	case image.Date:
-		return c.encodeDate(string(v))
+		return c.appendDate(dst, string(v))
 	case image.Year:
-		return c.encodeDate(fmt.Sprintf("%04d-01-01", int16(v)))
+		return c.appendDate(dst, fmt.Sprintf("%04d-01-01", int16(v)))
 	case image.DateTime:
-		return c.encodeMoment(classDateTime, string(v))
+		return c.appendMoment(dst, classDateTime, string(v))
 	case image.Timestamp:
-		return c.encodeMoment(classTimestamp, string(v))
+		return c.appendMoment(dst, classTimestamp, string(v))
 	}
-	return c.encodePostgres(v)
+	return c.appendPostgres(dst, v)
 }
 
 // isTimeOfDay reports whether s is a TIME that java.sql.Time can be: of one day, without a
@@ -122,44 +127,57 @@ func isTimeOfDay(s string) bool {
 	return err == nil && t.Format(time.TimeOnly) == s
 }
 
-func typed(class string, v any) (json.RawMessage, error) {
-	value, err := marshal(v)
-	return slices.Concat([]byte(`["`+class+`",`), value, []byte("]")), err
+// appendClass begins a value with its class. A bracket ends it.
+func appendClass(dst []byte, class string) []byte {
+	dst = append(dst, `["`...)
+	dst = append(dst, class...)
+	return append(dst, `",`...)
 }
 
-func encodeString(jdbcType int, s string) (json.RawMessage, error) {
+func appendTyped(dst []byte, class string, v any) ([]byte, error) {
+	dst, err := appendJSON(appendClass(dst, class), v)
+	return append(dst, ']'), err
+}
+
+// appendTypedInt is appendTyped without the allocation of an interface.
+func appendTypedInt(dst []byte, class string, n int64) []byte {
+	dst = strconv.AppendInt(appendClass(dst, class), n, 10)
+	return append(dst, ']')
+}
+
+func appendString(dst []byte, jdbcType int, s string) ([]byte, error) {
 	if !utf8.ValidString(s) {
 		return nil, errors.New("the text is not UTF-8; use a connection character set of utf8mb4, or a binary column")
 	}
 	if jdbcType == jdbcClob || jdbcType == jdbcNClob {
-		return typed(classClob, s)
+		return appendTyped(dst, classClob, s)
 	}
-	return marshal(s)
+	return jsontext.AppendQuote(dst, s)
 }
 
-// encodeFloat writes a double bare, with a fraction or an exponent, or Java
+// appendFloat writes a double bare, with a fraction or an exponent, or Java
 // would take it for an Integer.
-func encodeFloat(class string, f float64, bits int) (json.RawMessage, error) {
+func appendFloat(dst []byte, class string, f float64, bits int) ([]byte, error) {
 	switch {
 	case math.IsNaN(f):
-		return typed(class, "NaN")
+		return appendTyped(dst, class, "NaN")
 	case math.IsInf(f, 1):
-		return typed(class, "Infinity")
+		return appendTyped(dst, class, "Infinity")
 	case math.IsInf(f, -1):
-		return typed(class, "-Infinity")
+		return appendTyped(dst, class, "-Infinity")
 	}
 	text := strconv.FormatFloat(f, 'g', -1, bits)
 	if !strings.ContainsAny(text, ".e") {
 		text += ".0"
 	}
 	if class == classDouble {
-		return json.RawMessage(text), nil
+		return append(dst, text...), nil
 	}
-	return typed(class, json.RawMessage(text))
+	return appendTyped(dst, class, json.RawMessage(text))
 }
 
-// encodeDecimal keeps the digits as they are: Java compares the scale too.
-func encodeDecimal(s string) (json.RawMessage, error) {
+// appendDecimal keeps the digits as they are: Java compares the scale too.
+func appendDecimal(dst []byte, s string) ([]byte, error) {
 	sign, digits := "", s
 	if strings.HasPrefix(s, "-") {
 		sign, digits = "-", s[1:]
@@ -170,35 +188,37 @@ func encodeDecimal(s string) (json.RawMessage, error) {
 	if !isNumber(sign + digits) {
 		return nil, fmt.Errorf("%q is no decimal number", s)
 	}
-	return typed(classBigDecimal, json.RawMessage(sign+digits))
+	dst = append(appendClass(dst, classBigDecimal), sign...)
+	dst = append(dst, digits...)
+	return append(dst, ']'), nil
 }
 
-func (c Codec) encodeDate(s string) (json.RawMessage, error) {
+func (c Codec) appendDate(dst []byte, s string) ([]byte, error) {
 	if ms, endless := endlessMillis[s]; endless {
-		return typed(classSQLDate, ms)
+		return appendTypedInt(dst, classSQLDate, ms), nil
 	}
 	t, ok := c.date(s)
 	if !ok {
-		return marshal(s)
+		return jsontext.AppendQuote(dst, s)
 	}
-	return typed(classSQLDate, t.UnixMilli())
+	return appendTypedInt(dst, classSQLDate, t.UnixMilli()), nil
 }
 
-// encodeMoment writes whole milliseconds as a number; but a TIMESTAMP for old
+// appendMoment writes whole milliseconds as a number; but a TIMESTAMP for old
 // Java, which reads such a number as NULL, always with its nanoseconds.
-func (c Codec) encodeMoment(class, s string) (json.RawMessage, error) {
+func (c Codec) appendMoment(dst []byte, class, s string) ([]byte, error) {
 	if ms, endless := endlessMillis[s]; endless {
-		return typed(class, ms)
+		return appendTypedInt(dst, class, ms), nil
 	}
 	t, ok := c.moment(s)
 	old := class == classTimestamp && c.Package == IOPackage
 	switch {
 	case !ok:
-		return marshal(s)
+		return jsontext.AppendQuote(dst, s)
 	case t.Nanosecond()%int(time.Millisecond) == 0 && !old:
-		return typed(class, t.UnixMilli())
+		return appendTypedInt(dst, class, t.UnixMilli()), nil
 	}
-	return typed(class, []int64{t.UnixMilli(), int64(t.Nanosecond())})
+	return appendTyped(dst, class, []int64{t.UnixMilli(), int64(t.Nanosecond())})
 }
 
 // date is the moment at which Java's date begins; not ok for one that Java's
@@ -216,7 +236,8 @@ func (c Codec) moment(s string) (t time.Time, ok bool) { return parse(dateTimeLa
 
 func parse(layout, s string, zone *time.Location) (t time.Time, ok bool) {
 	t, err := time.ParseInLocation(layout, s, zone)
-	return t, err == nil && t.Format(layout) == s && !beforeGregory(t)
+	var again [len(dateTimeLayout)]byte
+	return t, err == nil && string(t.AppendFormat(again[:0], layout)) == s && !beforeGregory(t)
 }
 
 // firstZoned is the year from which on java.sql's classes know a zone's history.
