@@ -47,16 +47,21 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 		text, _ := inlined(q.SQL, q.Args)
 		texts = append(texts, text)
 	}
-	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries))
+	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries), wrap.ReadAll)
 }
 
+// rowReader reads the rows of one result.
+type rowReader func(driver.Rows) ([][]any, error)
+
 // results runs a text that has n queries. After an error it returns the answers that were complete.
-func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int) (answers [][][]any, err error) {
+func (c *scriptConn) results(ctx context.Context, text string, args []driver.NamedValue, n int, read rowReader) (answers [][][]any, err error) {
 	rows, err := c.mysqlConn.QueryContext(ctx, text, args)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = wrap.Also(err, rows.Close()) }()
+	var current driver.Rows = resultSet{rows}
+	answers = make([][][]any, 0, n)
 	for i := range n {
 		if i > 0 {
 			if err = rows.(driver.RowsNextResultSet).NextResultSet(); errors.Is(err, io.EOF) {
@@ -65,7 +70,7 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 				return answers, err
 			}
 		}
-		answer, err := wrap.ReadAll(resultSet{rows})
+		answer, err := read(current)
 		if err != nil {
 			return answers, err
 		}
@@ -85,6 +90,8 @@ const (
 	// maxInlined bounds a statement with its arguments, so that a batch fits into minPacket. The driver splits long
 	// arguments over several packets, but not a text.
 	maxInlined, minPacket = 3 * maxWritten, 1 << 20
+	// shortText is a capacity that most statements fit into.
+	shortText = 1 << 10
 )
 
 func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
@@ -117,32 +124,37 @@ func inlined(query string, args []any) (string, bool) {
 	if hasOddCount(query, args) {
 		return "", false
 	}
-	var b strings.Builder
+	if len(args) == 0 {
+		return query, len(query) <= maxInlined
+	}
+	text := make([]byte, 0, shortText)
 	for _, arg := range args {
 		before, after, _ := strings.Cut(query, "?")
-		if b.WriteString(before); strings.TrimRightFunc(before, unicode.IsLetter) != before {
-			b.WriteByte(' ') // as in LIMIT?
+		text = append(text, before...)
+		if strings.TrimRightFunc(before, unicode.IsLetter) != before {
+			text = append(text, ' ') // as in LIMIT?
 		}
 		query = after
 		switch v := arg.(type) {
 		case nil:
-			b.WriteString("NULL")
+			text = append(text, "NULL"...)
 		case int64:
-			b.WriteString(strconv.FormatInt(v, 10))
+			text = strconv.AppendInt(text, v, 10)
 		case uint64:
-			b.WriteString(strconv.FormatUint(v, 10))
+			text = strconv.AppendUint(text, v, 10)
 		case blob:
-			b.WriteString(v.literal())
+			text = v.appendLiteral(slices.Grow(text, len(v)*5/4+len(query))) // most of it is quoted
 		case string:
 			if strings.ContainsAny(v, "'\\;\x00") {
 				return "", false
 			}
-			b.WriteString("'" + v + "'")
+			text = appendInQuotes(text, v)
 		default:
 			return "", false
 		}
 	}
-	return b.String() + query, b.Len()+len(query) <= maxInlined
+	text = append(text, query...)
+	return string(text), len(text) <= maxInlined
 }
 
 // hasOddCount reports whether a LIMIT or OFFSET gets an argument that is no integer. Only the binary protocol converts it.

@@ -1,6 +1,7 @@
 package pipeline
 
 import (
+	"bytes"
 	"cmp"
 	"database/sql/driver"
 	"encoding/json"
@@ -39,7 +40,10 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 // here too.
 type binder struct {
 	argumentFormat
-	checks, variables, prepares, statements []string
+	checks, prepares, statements []string
+	// assignments set the variables, and each begins with a comma.
+	assignments []byte
+	variables   int
 	// kept is nil if all statements are prepared for this text only. temporary counts those that are.
 	kept      *keptStatements
 	uses      []keptUse
@@ -153,20 +157,19 @@ func (b *binder) addPrepared(query string, args []any) bool {
 	b.setFirst(sameCharacterSets)
 	name, prepared := b.nameOf(query, args)
 	if !prepared {
-		b.prepares = append(b.prepares, "PREPARE "+name+" FROM "+b.variable(quoted(query)))
+		b.prepares = append(b.prepares, string(appendVariable([]byte("PREPARE "+name+" FROM "), b.variables)))
+		b.assign(query)
 	}
-	variables := make([]string, len(args))
-	for i, arg := range args {
-		value, ok := b.expression(arg)
-		if !ok {
+	execute := append(make([]byte, 0, shortText), "EXECUTE "+name...)
+	separator := " USING "
+	for _, arg := range args {
+		execute = appendVariable(append(execute, separator...), b.variables)
+		separator = ", "
+		if !b.assign(arg) {
 			return false
 		}
-		variables[i] = b.variable(value)
 	}
-	if len(args) > 0 {
-		name += " USING " + strings.Join(variables, ", ")
-	}
-	b.statements = append(b.statements, "EXECUTE "+name)
+	b.statements = append(b.statements, string(execute))
 	return true
 }
 
@@ -191,19 +194,25 @@ func costOf(value any) int {
 	return variableCost + len(text) + backslashCost*strings.Count(text, `\`)
 }
 
-func (b *binder) variable(value string) string {
-	name := variableName(len(b.variables))
-	b.variables = append(b.variables, name+" = "+value)
-	return name
+// assign gives the next variable a value, and reports whether that has an expression.
+func (b *binder) assign(value any) (ok bool) {
+	if b.assignments == nil {
+		b.assignments = make([]byte, 0, shortText)
+	}
+	b.assignments = appendVariable(append(b.assignments, ", "...), b.variables)
+	b.variables++
+	b.assignments, ok = b.appendExpression(append(b.assignments, " = "...), value)
+	return ok
 }
 
 // bound returns all statements of the text, and reports whether they are short enough.
 func (b *binder) bound() (Bound, bool) {
-	all := Bound{leaves: bindings{len(b.variables), b.temporary}, uses: b.uses}
-	if assignments := slices.Concat(b.checks, b.variables); len(assignments) > 0 {
-		all.statements = []string{"SET " + strings.Join(assignments, ", ")}
+	all := Bound{leaves: bindings{b.variables, b.temporary}, uses: b.uses}
+	var set []string
+	if len(b.checks) > 0 { // variables always come with sameCharacterSets
+		set = []string{"SET " + strings.Join(b.checks, ", ") + string(b.assignments)}
 	}
-	all.statements = slices.Concat(all.statements, b.prepares, b.statements)
+	all.statements = slices.Concat(set, b.prepares, b.statements)
 	for i, arg := range slices.Concat(b.checkArgs, b.args) {
 		all.args = append(all.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
 	}
@@ -214,31 +223,34 @@ func (b *binder) bound() (Bound, bool) {
 	return all, size <= maxInlined
 }
 
-// expression has the value and the type that the driver gives an argument in the binary protocol.
-func (f argumentFormat) expression(arg any) (string, bool) {
+// appendExpression appends an expression with the value and the type that the driver gives an argument in the binary protocol.
+func (f argumentFormat) appendExpression(dst []byte, arg any) ([]byte, bool) {
 	switch v := arg.(type) {
 	case nil:
-		return "NULL", true
+		return append(dst, "NULL"...), true
 	case bool:
-		return strconv.FormatBool(v), true
+		return strconv.AppendBool(dst, v), true
 	case int64:
-		return strconv.FormatInt(v, 10), true
+		return strconv.AppendInt(dst, v, 10), true
 	case uint64:
-		return "CAST(" + strconv.FormatUint(v, 10) + " AS UNSIGNED)", true
+		dst = strconv.AppendUint(append(dst, "CAST("...), v, 10)
+		return append(dst, " AS UNSIGNED)"...), true
 	case float64:
-		return strconv.FormatFloat(v, 'e', -1, 64), !math.IsNaN(v) && !math.IsInf(v, 0) && (v != 0 || !math.Signbit(v))
+		return strconv.AppendFloat(dst, v, 'e', -1, 64), !math.IsNaN(v) && !math.IsInf(v, 0) && (v != 0 || !math.Signbit(v))
 	case time.Time:
 		if v.IsZero() {
-			return "'0000-00-00'", true
+			return append(dst, "'0000-00-00'"...), true
 		}
 		v = v.In(f.location).Truncate(f.truncate)
-		return quoted(strings.TrimSuffix(v.Format("2006-01-02 15:04:05.999999999"), " 00:00:00")), v.Year() >= 1 && v.Year() <= 9999
+		dst = v.AppendFormat(append(dst, '\''), "2006-01-02 15:04:05.999999999")
+		dst = bytes.TrimSuffix(dst, []byte(" 00:00:00"))
+		return append(dst, '\''), v.Year() >= 1 && v.Year() <= 9999
 	}
 	if v := reflect.ValueOf(arg); v.Kind() == reflect.Slice && v.IsNil() {
-		return "NULL", true
+		return append(dst, "NULL"...), true
 	}
 	text, ok := textOf(arg)
-	return quoted(text), ok
+	return appendQuoted(dst, text), ok
 }
 
 // textOf returns an argument that the driver sends as a string.
@@ -254,12 +266,12 @@ func textOf(arg any) (string, bool) {
 	return "", false
 }
 
-// quoted is an expression for the bytes of a text, in any character set and sql_mode. No multibyte character contains
-// a quote, so doubling it is safe. A backslash may be the end of a character, an escape or itself, so it stands apart.
-func quoted(text string) string {
+// appendQuoted appends an expression for the bytes of a text, in any character set and sql_mode. No multibyte character
+// contains a quote, so doubling it is safe. A backslash may be the end of a character, an escape or itself, so it stands apart.
+func appendQuoted(dst []byte, text string) []byte {
 	text = strings.ReplaceAll(text, "'", "''")
 	if !strings.Contains(text, `\`) {
-		return "'" + text + "'"
+		return appendInQuotes(dst, text)
 	}
 	var parts []string
 	for i, part := range strings.Split(text, `\`) {
@@ -270,5 +282,12 @@ func quoted(text string) string {
 			parts = append(parts, "'"+part+"'")
 		}
 	}
-	return "CONCAT(" + strings.Join(parts, ",") + ")"
+	return append(dst, "CONCAT("+strings.Join(parts, ",")+")"...)
+}
+
+// appendInQuotes escapes nothing.
+func appendInQuotes[T string | blob](dst []byte, text T) []byte {
+	dst = append(dst, '\'')
+	dst = append(dst, text...)
+	return append(dst, '\'')
 }

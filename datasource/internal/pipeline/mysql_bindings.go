@@ -16,7 +16,10 @@ import (
 // application's arguments, such as passwords, and must be gone before the connection returns to its pool.
 type bindings struct{ variables, statements int }
 
-func variableName(i int) string  { return "@qiao_" + strconv.Itoa(i) }
+func appendVariable(dst []byte, i int) []byte {
+	return strconv.AppendInt(append(dst, "@qiao_"...), int64(i), 10)
+}
+
 func statementName(i int) string { return "qiao_" + strconv.Itoa(i) }
 
 // with returns what two texts leave together.
@@ -29,11 +32,14 @@ func (b bindings) release() []string {
 	if b.variables == 0 {
 		return nil
 	}
-	assignments := make([]string, b.variables)
-	for i := range assignments {
-		assignments[i] = variableName(i) + " = NULL"
+	set := make([]byte, 0, shortText)
+	separator := "SET "
+	for i := range b.variables {
+		set = appendVariable(append(set, separator...), i)
+		set = append(set, " = NULL"...)
+		separator = ", "
 	}
-	all := []string{"SET " + strings.Join(assignments, ", ")}
+	all := []string{string(set)}
 	for i := range b.statements {
 		all = append(all, "DEALLOCATE PREPARE "+statementName(i))
 	}
@@ -42,9 +48,9 @@ func (b bindings) release() []string {
 
 // sendBound runs a text of first and b, which has n queries, and removes its arguments from the session. After an error
 // it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
-func (c *scriptConn) sendBound(ctx context.Context, first []string, b Bound, n int) ([][][]any, error) {
+func (c *scriptConn) sendBound(ctx context.Context, first []string, b Bound, n int, read rowReader) ([][][]any, error) {
 	text := strings.Join(slices.Concat(first, b.statements, b.leaves.release()), "\n;") // a statement may end in a comment
-	answers, err := c.results(ctx, text, b.args, n)
+	answers, err := c.results(ctx, text, b.args, n, read)
 	c.kept.settle(b.uses, err)
 	if err != nil && !errors.Is(err, driver.ErrSkip) { // the server has skipped the rest of the text
 		c.bound = c.bound.with(b.leaves)

@@ -14,7 +14,7 @@ import (
 func TestABlobOfTextKeepsItsLength(t *testing.T) {
 	text := strings.Repeat(`{"name":"n"}`, 60)
 	record := blob(text + "桥's" + text)
-	require.Less(t, len(record.literal()), len(record)+50)
+	require.Less(t, len(record.appendLiteral(nil)), len(record)+50)
 }
 
 func TestABlobMeansTheSameInEverySession(t *testing.T) {
@@ -36,7 +36,7 @@ func TestABlobMeansTheSameInEverySession(t *testing.T) {
 				require.NoError(t, err)
 				for _, b := range []blob{{}, blob("'"), blob(text), blob(`\` + text), mixed} {
 					var got []byte
-					require.NoError(t, db.QueryRow("SELECT "+b.literal()+" AS b").Scan(&got), setting)
+					require.NoError(t, db.QueryRow("SELECT "+string(b.appendLiteral(nil))+" AS b").Scan(&got), setting)
 					require.Equal(t, hex.EncodeToString(b), hex.EncodeToString(got), setting)
 				}
 			}

@@ -47,7 +47,7 @@ type Part struct {
 	Literals bool
 }
 
-// Answers are those to a Change.
+// Answers are those to a Change. Texts and bytes both come as strings.
 type Answers struct {
 	Before, After [][][]any
 	// Ran means that the statement is known to have succeeded, and Rejected that it is known to have failed.
@@ -74,6 +74,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 		middle = middle[:1]
 	}
 	parts := slices.Concat(change.Before, middle, change.After)
+	b.statements = make([]string, 0, len(parts))
 	for _, part := range parts {
 		if args, err := wrap.Bind(c.mysqlConn, part.Args); err != nil || !b.add(part, args) {
 			return a, errors.ErrUnsupported
@@ -87,7 +88,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
-	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1)
+	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1, readTexts)
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}
@@ -156,6 +157,6 @@ func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, 
 	if change.Begin {
 		rollback = "ROLLBACK"
 	}
-	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1)
+	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, wrap.ReadAll)
 	return err == nil && !slices.ContainsFunc(warnings[0], func(w []any) bool { return dialect.Text(w[1]) == incompleteRollback }), err
 }

@@ -27,7 +27,7 @@ func (p Pgx) End(ctx context.Context, statement string) error {
 }
 
 func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statement) ([][][]any, error) {
-	var batch pgx.Batch
+	batch := pgx.Batch{QueuedQueries: make([]*pgx.QueuedQuery, 0, 1+len(queries))}
 	if begin {
 		batch.Queue("BEGIN")
 	}
@@ -49,21 +49,10 @@ func (p Pgx) Queries(ctx context.Context, begin bool, queries []dialect.Statemen
 	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return nil, refusal // as a single statement would report it
 	}
-	if begin && pgconn.SafeToRetry(err) && ctx.Err() == nil {
+	if err != nil && begin && pgconn.SafeToRetry(err) && ctx.Err() == nil {
 		return nil, driver.ErrBadConn // nothing is committed, so database/sql may try another connection
 	}
 	return answers, err
-}
-
-// Texts copies the raw values of text columns.
-func Texts(raw [][]byte) []any {
-	row := make([]any, len(raw))
-	for i, value := range raw {
-		if value != nil {
-			row[i] = string(value)
-		}
-	}
-	return row
 }
 
 func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
@@ -73,7 +62,7 @@ func (p Pgx) CommitAfter(ctx context.Context, last dialect.Statement) (err, comm
 	results := p.SendBatch(ctx, &batch)
 	_, err = results.Exec()
 	// pgx also calls a connection safe to retry that broke while it waited for the answer.
-	if wrap.RefusedByPostgreSQL(err) || pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed) {
+	if err != nil && (wrap.RefusedByPostgreSQL(err) || pgconn.SafeToRetry(err) && !errors.Is(err, pgconn.ErrConnClosed)) {
 		_ = results.Close() // it repeats the error
 		return err, nil
 	}
