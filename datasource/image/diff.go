@@ -102,7 +102,7 @@ func diff(t *schema.Table, expected, found Image, equal equality) (*Difference, 
 func Changed(t *schema.Table, before, after Image) (n int, err error) {
 	if paired(t, before, after) {
 		for i, row := range before.Rows {
-			if diffRow(t, row, after.Rows[i], equalIn) != nil {
+			if differingField(t, row, after.Rows[i], equalIn) >= 0 {
 				n++
 			}
 		}
@@ -121,33 +121,41 @@ func Changed(t *schema.Table, before, after Image) (n int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if now, ok := byKey[identity(key)]; !ok || diffRow(t, row, now, equalIn) != nil {
+		if now, ok := byKey[identity(key)]; !ok || differingField(t, row, now, equalIn) >= 0 {
 			n++
 		}
 	}
 	return n, nil
 }
 
-func diffRow(t *schema.Table, want, got Row, equal equality) *Difference {
+// differingField returns the position of the first field of want that got lacks or has otherwise, or -1.
+func differingField(t *schema.Table, want, got Row, equal equality) int {
 	for i, w := range want {
 		g, ok := got.at(i, w.Name)
 		if ok && Equal(w.Value, g.Value) && !respelled(w.Value, g.Value) {
 			continue
 		}
-		c, _ := t.Column(w.Name)
-		if ok && equal(c, w.Value, g.Value) {
-			continue
+		if c, _ := t.Column(w.Name); !ok || !equal(c, w.Value, g.Value) {
+			return i
 		}
-		d := &Difference{Table: t.FullName(), Column: w.Name, Expected: show(w.Value), Found: "no such column"}
-		if key, err := want.Key(t); err == nil {
-			d.Key = keyName(key)
-		}
-		if ok {
-			d.Found = show(g.Value)
-		}
-		return d
 	}
-	return nil
+	return -1
+}
+
+func diffRow(t *schema.Table, want, got Row, equal equality) *Difference {
+	i := differingField(t, want, got, equal)
+	if i < 0 {
+		return nil
+	}
+	w := want[i]
+	d := &Difference{Table: t.FullName(), Column: w.Name, Expected: show(w.Value), Found: "no such column"}
+	if key, err := want.Key(t); err == nil {
+		d.Key = keyName(key)
+	}
+	if g, ok := got.at(i, w.Name); ok {
+		d.Found = show(g.Value)
+	}
+	return d
 }
 
 // paired tells that two images have rows with the same keys in the same order. Most have, and

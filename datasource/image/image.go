@@ -53,7 +53,10 @@ func (r Row) at(i int, name string) (Field, bool) {
 
 // Key returns the row's primary key in the order of the table's key.
 func (r Row) Key(t *schema.Table) ([]Field, error) {
-	key := make([]Field, 0, len(t.PrimaryKey))
+	return r.appendKey(make([]Field, 0, 2), t) // inlined, so that a short key stays on the caller's stack
+}
+
+func (r Row) appendKey(key []Field, t *schema.Table) ([]Field, error) {
 	for _, name := range t.PrimaryKey {
 		f, ok := r.Field(name)
 		if !ok {
@@ -73,10 +76,12 @@ func (r Row) Key(t *schema.Table) ([]Field, error) {
 // identity is text that is equal for equal keys within one table, whatever
 // their values contain.
 func identity(key []Field) string {
-	var b strings.Builder
+	id := make([]byte, 0, 128)
 	for _, f := range key {
 		text := canonical(f.Value)
-		b.WriteString(strconv.Itoa(len(text)) + ":" + text)
+		id = strconv.AppendInt(id, int64(len(text)), 10)
+		id = append(id, ':')
+		id = append(id, text...)
 	}
-	return b.String()
+	return string(id)
 }

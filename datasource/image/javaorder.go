@@ -14,7 +14,8 @@ func javaOrder(key []Field) []Field {
 	if len(key) < 2 {
 		return key
 	}
-	ordered := slices.Clone(key) // in the order of insertion, which stays within a place
+	ordered := make([]Field, len(key)) // slices.Clone would move every key to the heap
+	copy(ordered, key)                 // in the order of insertion, which stays within a place
 	places := uint32(16)
 	for len(key) > int(places/4*3) {
 		places *= 2 // the map grows when it is three quarters full

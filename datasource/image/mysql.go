@@ -158,7 +158,7 @@ func (mysqlDatabase) typed(c schema.Column, v any) (any, error) {
 	if IsBinary(c) {
 		return asBytes(v)
 	}
-	return asText(v)
+	return textValue(v)
 }
 
 func mysqlInteger(c schema.Column, base string, v any) (any, error) {

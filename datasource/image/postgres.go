@@ -165,7 +165,7 @@ func (postgresDatabase) typed(c schema.Column, v any) (any, error) {
 			return text == "1", nil
 		}
 	}
-	return postgresText(c, text)
+	return postgresText(c, v)
 }
 
 // postgresBinary takes what the server sent in its binary form, in hexadecimal.
@@ -191,10 +191,14 @@ func postgresBinary(base, text string) (any, error) {
 }
 
 // postgresText takes the values that are texts here.
-func postgresText(c schema.Column, text string) (any, error) {
+func postgresText(c schema.Column, v any) (any, error) {
+	text, err := asText(v)
+	if err != nil {
+		return nil, err
+	}
 	switch c.DatabaseType {
 	case "text", "varchar", "bpchar", "char", "name", "citext", "enum", "timetz", "xml":
-		return text, nil
+		return textValue(v)
 	case "uuid":
 		return UUID(text), nil
 	case "json", "jsonb", "inet", "cidr", "macaddr", "macaddr8", "bit", "varbit", "int4range", "int8range", "numrange", "tsvector", "tsquery":

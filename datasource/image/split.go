@@ -44,7 +44,7 @@ func Altered(t *schema.Table, before, after Image) (was, is Image, err error) {
 	}
 	was.Table, is.Table = before.Table, after.Table
 	for i, row := range before.Rows {
-		if diffRow(t, row, after.Rows[i], unaltered) != nil {
+		if differingField(t, row, after.Rows[i], unaltered) >= 0 {
 			was.Rows, is.Rows = append(was.Rows, row), append(is.Rows, after.Rows[i])
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // and after are the whole rows; an UPDATE has the same rows in both. The key of the table's
 // rows is left out, because the rows themselves are locked.
 func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
-	var unique []schema.UniqueKey
+	unique := make([]schema.UniqueKey, 0, 4)
 	for _, key := range t.Unique {
 		if !ownKey(t, key) {
 			unique = append(unique, key)
@@ -29,7 +29,7 @@ func (l *Locks) AddUnique(t *schema.Table, before, after Image) error {
 	if len(unique) == 0 {
 		return nil
 	}
-	names, err := l.appendNames(nil, t)
+	names, err := l.appendNames(make([]string, 0, 4), t)
 	if err != nil {
 		return err
 	}
@@ -146,8 +146,7 @@ func entersOrLeaves(t *schema.Table, key schema.UniqueKey, was, is Row) bool {
 // so that it fits into the tables of every coordinator and is not taken for a primary key.
 // Texts count as equal if one of the database's collations might take them so.
 func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
-	hash := sha256.New()
-	write := func(text string) { _, _ = hash.Write([]byte(text + "\x00")) } // a hash takes everything
+	hashed := make([]byte, 0, 256)
 	for _, u := range key.Columns {
 		name := u.Name + u.Folds // one of them
 		f, found := row.Field(name)
@@ -158,11 +157,15 @@ func uniqueKey(t *schema.Table, key schema.UniqueKey, row Row) string {
 		if c, _ := t.Column(name); c.CaseInsensitive || u.Collation != "" || u.Folds != "" {
 			text = folded(text)
 		}
-		write(strings.ToLower(name))
-		write(strings.TrimRight(text, " "))
+		hashed = append(append(hashed, strings.ToLower(name)...), 0)
+		hashed = append(append(hashed, strings.TrimRight(text, " ")...), 0)
 	}
-	return uniqueMark + strings.ToLower(base32.HexEncoding.WithPadding(base32.NoPadding).EncodeToString(hash.Sum(nil)[:20]))
+	sum := sha256.Sum256(hashed)
+	return uniqueMark + lowerBase32.EncodeToString(sum[:20])
 }
+
+// lowerBase32 is base32.HexEncoding in lower case.
+var lowerBase32 = base32.NewEncoding("0123456789abcdefghijklmnopqrstuv").WithPadding(base32.NoPadding)
 
 // beginning is the part of a value that an index has: so many bytes, or letters of a text.
 func beginning(value any, length int) any {
@@ -185,6 +188,9 @@ const uniqueMark = "~"
 
 // folded takes accents and the case of letters away.
 func folded(text string) string {
+	if !strings.ContainsFunc(text, func(r rune) bool { return r > unicode.MaxASCII }) {
+		return strings.ToLower(text)
+	}
 	return cases.Fold().String(strings.Map(func(r rune) rune {
 		if unicode.Is(unicode.Mn, r) {
 			return -1

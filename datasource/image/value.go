@@ -140,6 +140,10 @@ func Equal(a, b any) bool {
 		if b, ok := b.(string); ok {
 			return a == b
 		}
+	case Decimal, Date, Time, DateTime, Timestamp, Moment, Instant:
+		if a == b {
+			return true
+		}
 	}
 	return canonical(a) == canonical(b)
 }
@@ -270,6 +274,14 @@ func asText(v any) (string, error) {
 		return strconv.FormatFloat(v, 'f', -1, 64), nil
 	}
 	return "", fmt.Errorf("the value %v is a %T, not text", v, v)
+}
+
+// textValue is asText for an image value. It keeps a string in its interface, which saves an allocation.
+func textValue(v any) (any, error) {
+	if _, ok := v.(string); ok {
+		return v, nil
+	}
+	return asText(v)
 }
 
 func asBytes(v any) ([]byte, error) {
