@@ -150,7 +150,7 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 		case <-e.done:
 		case <-ctx.Done():
 			return nil, fmt.Errorf("read the schema of table %s: %w", n, ctx.Err())
-		case <-time.After(longestRead): // the other may be waiting for a migration, and that for a lock of this caller's
+		case <-e.overdue(): // the other may be waiting for a migration, and that for a lock of this caller's
 			table, _, err := c.readWatched(ctx, conn, n)
 			if err != nil {
 				return nil, fmt.Errorf("read the schema of table %s: %w", n, err)
@@ -161,6 +161,16 @@ func (c *Cache) youngerThan(ctx context.Context, conn Queryer, age time.Duration
 			return e.table, e.err
 		}
 		// The other caller's connection or context failed; ours may be well.
+	}
+}
+
+// overdue ends a wait for another caller's read. A table that has been read needs no timer.
+func (e *entry) overdue() <-chan time.Time {
+	select {
+	case <-e.done:
+		return nil
+	default:
+		return time.After(longestRead)
 	}
 }
 

@@ -110,8 +110,14 @@ func (r trigger) hazard(t *schema.Table) schema.Hazard {
 	return h
 }
 
+// named has a loop because its callers are closures, in which another one would be allocated.
 func named(names []string, name string) bool {
-	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, name) })
+	for _, n := range names {
+		if strings.EqualFold(n, name) {
+			return true
+		}
+	}
+	return false
 }
 
 // isPlain reports whether no other row, and no search for rows, depends on the value of a column.

@@ -5,7 +5,6 @@
 package schema
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -38,10 +37,16 @@ func (d Dialect) String() string {
 // letters and quotes are in it. SQLite takes backquotes too; between double
 // quotes it would take a name that it does not know for a text.
 func (d Dialect) Quote(identifier string) string {
+	quote, escaped := d.escape(identifier)
+	return quote + escaped + quote
+}
+
+// escape returns the dialect's quote, and an identifier as it stands between two of them.
+func (d Dialect) escape(identifier string) (quote, escaped string) {
 	if d == PostgreSQL {
-		return `"` + strings.ReplaceAll(identifier, `"`, `""`) + `"`
+		return `"`, strings.ReplaceAll(identifier, `"`, `""`)
 	}
-	return "`" + strings.ReplaceAll(identifier, "`", "``") + "`"
+	return "`", strings.ReplaceAll(identifier, "`", "``")
 }
 
 // QuoteTable writes a table's name behind its schema, where there is one.
@@ -49,7 +54,9 @@ func (d Dialect) QuoteTable(schemaName, table string) string {
 	if schemaName == "" {
 		return d.Quote(table)
 	}
-	return d.Quote(schemaName) + "." + d.Quote(table)
+	quote, schemaName := d.escape(schemaName)
+	_, table = d.escape(table)
+	return quote + schemaName + quote + "." + quote + table + quote
 }
 
 // Placeholder writes the place of the n-th argument, from 1, where arguments
@@ -220,9 +227,14 @@ func (t *Table) IsKey(column string) bool {
 
 // IsUnique reports whether a unique index has the column, or its lower or upper case.
 func (t *Table) IsUnique(column string) bool {
-	return slices.ContainsFunc(t.Unique, func(key UniqueKey) bool {
-		return slices.ContainsFunc(key.Columns, func(u UniqueColumn) bool { return strings.EqualFold(u.Name+u.Folds, column) })
-	})
+	for _, key := range t.Unique {
+		for _, u := range key.Columns {
+			if strings.EqualFold(u.Name+u.Folds, column) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // InsertColumns lists the columns that the values of an INSERT without a

@@ -19,7 +19,8 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 		return s.Run(ctx)
 	}
 	rows := s.tx.conn.source.EmptyLocks
-	_ = rows.Add(s.step.Targets[0].Table, s.step.KnownRows()) // recording reports it, if there is such a row
+	known := s.step.KnownRows()
+	_ = rows.Add(s.step.Targets[0].Table, known) // recording reports it, if there is such a row
 	expectsMiss, err := s.missesThreshold(ctx, &rows)
 	if err != nil {
 		return err
@@ -27,7 +28,7 @@ func (s *statement) reserveAndRun(ctx context.Context) error {
 	if expectsMiss {
 		return s.runExpectingMiss(ctx, &rows)
 	}
-	if keys := s.step.KeysOf(&rows); l.TriesFirst() && s.unnoticedIfRunTwice() && l.MaySpeculate(keys) {
+	if keys := s.step.KeysOf(&rows); l.TriesFirst() && s.unnoticedIfRunTwice(known) && l.MaySpeculate(keys) {
 		return l.Speculate(ctx, keys, s)
 	}
 	if err := s.reserve(ctx, &rows, s.step.KeysOf); err != nil {
@@ -86,12 +87,12 @@ func (s *statement) runExpectingMiss(ctx context.Context, rows *image.Locks) err
 // The row's previous holder may go on until the grant, so nothing else may be read before that, by a subquery, a policy or
 // a snapshot. A statement that locks several rows could deadlock with their holder, and interrupting one that is blocked
 // ends its session.
-func (s *statement) unnoticedIfRunTwice() bool {
+func (s *statement) unnoticedIfRunTwice(known image.Image) bool {
 	step := s.step
 	st := step.Statement
 	pooled, ok := step.Session.Driver.(Pooled)
 	return ok && pooled.Replaceable() && s.tx.options == TxOptions{} && !step.LocksOnly &&
-		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) && len(step.KnownRows().Rows) == 1 && !step.Cascades() &&
+		(st.Kind == sqlparse.Update || st.Kind == sqlparse.Delete) && len(known.Rows) == 1 && !step.Cascades() &&
 		len(st.Calls) == 0 && !step.FiresTriggers() && !st.ChangesSession &&
 		!st.HasSubquery && !step.Targets[0].Table.Policies
 }

@@ -49,10 +49,12 @@ func keeps(v sqlparse.Value) bool {
 // fits reports whether the table has all columns that the statement writes.
 func (in Input) fits(t Target) bool {
 	st := t.Statement
-	for _, name := range slices.Concat(st.Set, st.Columns) {
-		if _, ok := t.Table.Column(name); !ok {
-			return false
-		}
+	unknown := func(name string) bool {
+		_, ok := t.Table.Column(name)
+		return !ok
+	}
+	if slices.ContainsFunc(st.Set, unknown) || slices.ContainsFunc(st.Columns, unknown) {
+		return false
 	}
 	if st.Kind != sqlparse.Insert || st.Columns != nil || len(st.Rows) == 0 {
 		return true

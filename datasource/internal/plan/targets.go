@@ -46,7 +46,12 @@ func (t Target) Updated() []string {
 }
 
 // Cascades returns the foreign keys that may change other rows along with the target's.
-func (t Target) Cascades() []schema.Reference { return t.Table.Cascades(t.Updated()) }
+func (t Target) Cascades() []schema.Reference {
+	if len(t.Table.References) == 0 {
+		return nil
+	}
+	return t.Table.Cascades(t.Updated())
+}
 
 // Names lists the relations that the plan of a statement depends on.
 func Names(st *sqlparse.Statement) (names []Name) {

@@ -11,11 +11,12 @@ import (
 var _ dialect.ImageReturner = (*Dialect)(nil)
 
 func (d *Dialect) RowOrigin(table *schema.Table, qualifier string) string {
-	xmax := "CAST(" + d.Quote(qualifier) + ".xmax AS text)"
+	qualifier = d.Quote(qualifier)
+	xmax := "CAST(" + qualifier + ".xmax AS text)"
 	if table.Partitioned { // a new row of a partition has none
 		xmax = "'0'"
 	}
-	return tableOID(table, d.Quote(qualifier)) + ` AS "qiao:tableoid", ` + xmax + ` AS "qiao:xmax"`
+	return tableOID(table, qualifier) + ` AS "qiao:tableoid", ` + xmax + ` AS "qiao:xmax"`
 }
 
 // tableOID is the expression for the OID of a row's table. For a row of a partition it is that of the partitioned table.

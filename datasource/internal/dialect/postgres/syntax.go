@@ -53,9 +53,9 @@ func (*Dialect) WhereRefers(parent *schema.Table, key schema.Reference, values [
 // SelectList varies with the types of the columns. A driver would otherwise use a statement that it prepared before a
 // migration, which the server refuses.
 func (d *Dialect) SelectList(qualifier string, columns []schema.Column) string {
-	var types uint32
+	types := make([]byte, 0, 16*len(columns))
 	for _, c := range columns {
-		types = crc32.Update(types, crc32.IEEETable, []byte(c.Cast))
+		types = append(types, c.Cast...)
 	}
-	return "/* " + strconv.FormatUint(uint64(types), 36) + " */ " + d.Codec.SelectList(qualifier, columns)
+	return "/* " + strconv.FormatUint(uint64(crc32.ChecksumIEEE(types)), 36) + " */ " + d.Codec.SelectList(qualifier, columns)
 }

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/counter"
@@ -41,7 +42,7 @@ func (r *Recorder) Changes() []rollback.Change {
 // transaction, whose rollback would take them away.
 func (r *Recorder) Record(table *schema.Table, before, after image.Image) error {
 	before.Table = table.FullName()
-	after.Table = table.FullName()
+	after.Table = before.Table
 	kind := sqlparse.Update
 	switch {
 	case len(before.Rows)+len(after.Rows) == 0:
@@ -102,6 +103,7 @@ func (r *Recorder) assigned(table *schema.Table) []string {
 		if t.Statement.Conflict == sqlparse.Replace {
 			return nil
 		}
+		set = slices.Grow(set, len(t.Statement.Set))
 		for _, name := range t.Statement.Set {
 			c, _ := table.Column(name)
 			set = append(set, cmp.Or(c.Name, name))

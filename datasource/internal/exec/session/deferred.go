@@ -64,7 +64,7 @@ func (s *Session) Carry(ctx context.Context, writes bool, queries ...dialect.Sta
 // between the probe and the end of the transaction.
 func (s *Session) carry(ctx context.Context, writes bool, queries []dialect.Statement) ([][][]any, error) {
 	checks := s.TakeChecks()
-	var batch []dialect.Statement
+	batch := make([]dialect.Statement, 0, 8) // on the stack, as send copies it
 	for _, c := range checks {
 		if c.Probe.Lock != "" && !writes && (len(queries) == 0 || !c.Probe.ImageLocks) {
 			batch = append(batch, dialect.Statement{SQL: c.Probe.Lock})

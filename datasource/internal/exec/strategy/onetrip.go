@@ -90,39 +90,42 @@ func (t *oneTrip) assemble() {
 		Begin: t.Session.BeginDue(), Prepared: t.Request.Prepared, ZeroGenerates: t.plan.ZeroGenerates, Summarized: t.plan.Summarized,
 		Statement: pipeline.Part{Statement: t.Request.Command(session.Discard).Statement, Literals: literals},
 	}
-	query := func(q dialect.Statement) []pipeline.Part {
+	query := func(q dialect.Statement) pipeline.Part {
 		q.SQL = t.Session.OwnText(q.SQL)
 		integers := !slices.ContainsFunc(q.Args, func(arg any) bool { return !reflect.ValueOf(arg).CanInt() })
-		return []pipeline.Part{{Statement: q, Literals: literals || integers && !strings.Contains(q.SQL, `\`)}}
+		return pipeline.Part{Statement: q, Literals: literals || integers && !strings.Contains(q.SQL, `\`)}
 	}
-	var locks, beforeImage, probes []pipeline.Part
-	if target := t.Targets[0]; t.Statement.Kind != sqlparse.Insert {
-		beforeImage = query(t.Locking(target, image.Columns(target.Table)))
+	before := make([]pipeline.Part, 0, 4)
+	addImage := func() {
+		t.imageAt = len(before)
+		before = append(before, query(t.Locking(t.Targets[0], image.Columns(t.Targets[0].Table))))
 	}
+	hasImage := t.Statement.Kind != sqlparse.Insert
 	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
-	imageFirst := beforeImage != nil && t.recorder.Debit == journal.NoDebit
+	imageFirst := hasImage && t.recorder.Debit == journal.NoDebit
 	for _, c := range t.Session.Checks() {
 		if c.Probe.Lock != "" && !(imageFirst && c.Probe.ImageLocks) {
-			locks = append(locks, query(dialect.Statement{SQL: c.Probe.Lock})...)
-		}
-		for _, text := range c.Probe.Queries {
-			probes = append(probes, query(dialect.Statement{SQL: text})...)
+			before = append(before, query(dialect.Statement{SQL: c.Probe.Lock}))
 		}
 	}
 	if imageFirst {
-		t.change.Before = slices.Concat(locks, beforeImage, probes)
-		t.imageAt = len(locks)
-		t.probesAt = len(locks) + 1
-	} else {
-		t.change.Before = slices.Concat(locks, probes, beforeImage)
-		t.probesAt = len(locks)
-		t.imageAt = len(locks) + len(probes)
+		addImage()
 	}
-	if len(t.change.Before) == 0 {
-		t.change.Before = query(dialect.Statement{SQL: "SELECT 1"})
+	t.probesAt = len(before)
+	for _, c := range t.Session.Checks() {
+		for _, text := range c.Probe.Queries {
+			before = append(before, query(dialect.Statement{SQL: text}))
+		}
 	}
+	if hasImage && !imageFirst {
+		addImage()
+	}
+	if len(before) == 0 {
+		before = append(before, query(dialect.Statement{SQL: "SELECT 1"}))
+	}
+	t.change.Before = before
 	if t.plan.After.SQL != "" {
-		t.change.After = query(t.plan.After)
+		t.change.After = []pipeline.Part{query(t.plan.After)}
 	}
 }
 
