@@ -53,6 +53,9 @@ type request struct {
 
 // nodeOf returns the address of the node that has begun a transaction, or "".
 func nodeOf(x string) (node string) {
+	if x == "" { // Parse would allocate an error for each begin
+		return ""
+	}
 	if address, _, err := xid.Parse(x); err == nil {
 		node, _ = naming.FromSeata(address) // what is no address matches no node
 	}
@@ -242,22 +245,23 @@ func (a *attempts) send(ctx context.Context, l *link, r request) attemptResult {
 	if begins { // for rollBackLateBegin
 		wait = a.limit
 	}
+	late := a.late
 	l.conn.Ask(message, head, wait, func(answer rpc.Response, err error) {
 		if begins && err == nil {
 			l.throttle.record(answer, time.Now())
 		}
 		select {
-		case a.late <- attemptResult{l, answer, err}:
+		case late <- attemptResult{l, answer, err}:
 		default: // who answers must not wait, and others have answered
 		}
 	})
-	patience := ctx
-	if r.repeatsAfterSilence() {
-		var cancel func()
-		patience, cancel = context.WithTimeoutCause(ctx, a.timeout, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout))
-		defer cancel()
+	var overdue <-chan time.Time
+	if r.repeatsAfterSilence() && a.timeout < time.Until(until) { // a later timer might still be seen before ctx ends
+		timer := time.NewTimer(a.timeout)
+		defer timer.Stop()
+		overdue = timer.C
 	}
-	h, err := a.await(patience, l, r.key != "" || kindOf(message) != kindRegister)
+	h, err := a.await(ctx, overdue, l, r.key != "" || kindOf(message) != kindRegister)
 	if err == nil {
 		return h
 	}
@@ -284,9 +288,9 @@ func (a *attempts) lateResult() (h attemptResult, ok bool) {
 // errUnresponsive is why a request fails over while its first node may still execute it.
 var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat for %v", rpc.ErrTimeout, answerIdle)
 
-// await waits for an answer of l, or of a node that was given up before, until patience ends. A movable request may
-// go to another node: then await gives up as soon as l is unresponsive and there is another one.
-func (a *attempts) await(patience context.Context, l *link, movable bool) (attemptResult, error) {
+// await waits for an answer of l, or of a node that was given up before, until ctx ends or the attempt is overdue. A
+// movable request may go to another node: then await gives up as soon as l is unresponsive and there is another one.
+func (a *attempts) await(ctx context.Context, overdue <-chan time.Time, l *link, movable bool) (attemptResult, error) {
 	var silent, changed <-chan struct{}
 	if movable {
 		silent = l.conn.Silent()
@@ -305,8 +309,10 @@ func (a *attempts) await(patience context.Context, l *link, movable bool) (attem
 			silent, changed = nil, news
 		case <-changed:
 			silent, changed = l.conn.Silent(), nil
-		case <-patience.Done():
-			return attemptResult{}, context.Cause(patience)
+		case <-overdue:
+			return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout)
+		case <-ctx.Done():
+			return attemptResult{}, context.Cause(ctx)
 		}
 	}
 }

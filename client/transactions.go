@@ -137,8 +137,8 @@ func (t transactions) decide(ctx context.Context, op string, r request, most tim
 		answer, err := t.callWithin(ctx, patience, op, r)
 		silent := time.Since(began) >= patience
 		answer.inDoubt = answer.inDoubt || doubt
-		var lost *protocol.Unavailable
-		if !errors.As(err, &lost) {
+		lost, ok := errors.AsType[*protocol.Unavailable](err)
+		if !ok {
 			return answer, protocol.StatusUnKnown, err
 		}
 		doubt = doubt || !lost.SafeToRetry

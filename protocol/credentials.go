@@ -24,6 +24,9 @@ func HideCredentials(ids string) string {
 	if !strings.ContainsAny(ids, "@=") {
 		return ids
 	}
+	if !strings.Contains(ids, "@") && !namedCredentials.MatchString(ids) { // such as ?currentSchema=shop, for every branch
+		return ids
+	}
 	list := strings.Split(ids, ",")
 	for i, id := range list {
 		list[i] = hideCredentials(id)

@@ -111,7 +111,7 @@ func (t *Tx) whyNotCommit(ctx context.Context) error {
 		return fmt.Errorf("%s is rolled back: %w: it lasted more than %v", t.xid, ErrTimedOut, t.timeout)
 	}
 	if err := whyEnded(ctx); err != nil {
-		t.rollbackOnly.CompareAndSwap(nil, &err) // also for a Commit that is repeated with another context
+		t.rollbackOnly.CompareAndSwap(nil, new(err)) // also for a Commit that is repeated with another context
 		return fmt.Errorf("%s is rolled back: %w", t.xid, err)
 	}
 	return nil

@@ -72,6 +72,9 @@ type class struct {
 }
 
 func (c class) has(err error) bool {
+	if err == nil {
+		return false
+	}
 	if n := MySQLNumber(err); n != 0 {
 		return slices.Contains(c.mysql, n)
 	}
@@ -81,7 +84,7 @@ func (c class) has(err error) bool {
 	if code := SQLiteCode(err); code != 0 && c.sqlite != nil {
 		return slices.Contains(c.sqlite, code)
 	}
-	return err != nil && slices.ContainsFunc(c.texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+	return slices.ContainsFunc(c.texts, func(text string) bool { return strings.Contains(err.Error(), text) })
 }
 
 // MySQLNumber returns the Number of the first error in err's tree whose type is named MySQLError, or 0.
