@@ -1,0 +1,64 @@
+//go:build !race
+
+package appbench
+
+import (
+	"context"
+	"runtime"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// The limits are a sixth above what an order takes without the race detector. They include the driver and the benchmark.
+// The test is not parallel, and its coordinator is another process, because the count is that of the whole process.
+func TestAllocationsOfAnOrder(t *testing.T) {
+	for _, c := range []struct {
+		name, driver string
+		start        func(testing.TB) string
+		limits       map[string]uint64
+	}{
+		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 715, "wide": 1775}},
+		{"PostgreSQL", "pgx", testenv.PostgreSQL, map[string]uint64{"uncontended": 850, "wide": 1940}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			server := Server{c.driver, c.start(t)}
+			modes, err := Select(Modes(&client.Config{Addresses: []string{testenv.Qiao(t).Address()}, ApplicationID: "bench"}), []string{"at"})
+			require.NoError(t, err)
+			for workload, limit := range c.limits {
+				t.Run(workload, func(t *testing.T) {
+					require.LessOrEqual(t, usualAllocations(t, tenOrders(t, server, workload), modes[0]), limit)
+				})
+			}
+		})
+	}
+}
+
+// usualAllocations returns the lower quartile of the allocations from one order to the next. That leaves out the first
+// orders, and work that depends on time or on the migrations of other tests.
+func usualAllocations(t *testing.T, o Options, mode Mode) uint64 {
+	var counts []uint64
+	var memory runtime.MemStats
+	counted := mode
+	counted.Open = func(ctx context.Context, s Setup) (Service, error) {
+		service, err := mode.Open(ctx, s)
+		place := service.Place
+		service.Place = func(ctx context.Context, order Order) error {
+			before := memory.Mallocs
+			runtime.ReadMemStats(&memory)
+			counts = append(counts, memory.Mallocs-before)
+			return place(ctx, order)
+		}
+		return service, err
+	}
+	o.Modes, o.MinOrders = []Mode{counted}, 60
+	report, err := Run(t.Context(), o)
+	require.NoError(t, err)
+	require.Empty(t, report.Results[0].Failures)
+	slices.Sort(counts)
+	return counts[len(counts)/4]
+}
