@@ -160,7 +160,7 @@ func (r *Runner) runStepwise(ctx context.Context, b branch, w *outsideWriters) (
 			if err != nil && tx.needsUnset() {
 				s.(*sidepool.Session).Discard()
 			}
-			if err == nil && w.dryRun && tx.steps != nil {
+			if err == nil && w.dryRun {
 				return errDryRun
 			}
 			return err
