@@ -99,21 +99,23 @@ func (b branches) registerAt(ctx context.Context, l *link, id string, generation
 // phase-two requests. In other modes a duplicate branch would be confirmed twice, so remaining doubt prevents the
 // commit.
 func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
-	message := protocol.BranchRegister{
+	messages := new([2]protocol.BranchRegister) // in one allocation
+	message, hinted := &messages[0], &messages[1]
+	*message = protocol.BranchRegister{
 		XID: r.XID, Type: r.Type, ResourceID: r.ResourceID,
 		LockKey: r.LockKey, ApplicationData: r.ApplicationData,
 	}
-	question := request{message: &message, xid: r.XID, key: r.RequestKey}
+	question := request{message: message, xid: r.XID, key: r.RequestKey}
 	if r.LockKey != "" {
 		question.wait, question.shared, question.groups = b.wait(r.Wait), r.Shared, r.Groups
 	}
 	if r.HoldsLocks {
-		hinted := message
+		*hinted = *message
 		hinted.ApplicationData = ext.WithHoldsLocks(r.ApplicationData)
-		question.forQiao = &hinted
+		question.forQiao = hinted
 	}
 	answer, err := b.call(ctx, "register branch", question)
-	if err != nil && answer.inDoubt && kindOf(&message) == kindRegister {
+	if err != nil && answer.inDoubt && kindOf(message) == kindRegister {
 		b.preventCommit(ctx, r.XID, err)
 	}
 	if err != nil {

@@ -64,6 +64,9 @@ func (l *link) unresponsive() bool {
 
 // pool holds the links and lets callers wait for one.
 type pool struct {
+	// inboxes has those that requests have recycled.
+	inboxes sync.Pool
+
 	mu    sync.Mutex
 	links []*link
 	// generation counts the resources registered so far.

@@ -49,6 +49,8 @@ type task struct {
 	prompt bool
 	// parked: the task has started, and counts towards no limit.
 	parked bool
+	// execution is set when it starts.
+	execution execution
 }
 
 type taskKey struct {
@@ -103,7 +105,11 @@ func (q *taskQueue) start() *task {
 	}
 	t := (*from)[0]
 	(*from)[0] = nil
-	*from = (*from)[1:]
+	if len(*from) == 1 {
+		*from = (*from)[:0] // which keeps its place for the next task
+	} else {
+		*from = (*from)[1:]
+	}
 	q.full = q.full && q.length() > maxQueuedTasks/4
 	q.running.total++
 	if t.slowRetry {

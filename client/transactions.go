@@ -128,11 +128,11 @@ func (t transactions) RollbackTelling(ctx context.Context, x string) (status pro
 // decide requests a commit or a rollback, and retries until the coordinator has received it. The response waits for
 // the branches, which may take longer than most or the caller's deadline. Then decide queries the transaction's
 // status instead, and returns no response.
-func (t transactions) decide(ctx context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, t.c.timeouts.Load().tm, errRequestTimeout)
-	defer cancel()
+func (t transactions) decide(caller context.Context, op string, r request, most time.Duration) (answer reply, status protocol.GlobalStatus, err error) {
+	ctx := withRequestTimeout(caller, t.c.timeouts.Load().tm)
+	defer ctx.release()
 	for doubt := false; ; {
-		left := timeLeft(ctx)
+		left := ctx.timeLeft()
 		patience, began := min(left-left/statusTime, most), time.Now()
 		answer, err := t.callWithin(ctx, patience, op, r)
 		silent := time.Since(began) >= patience
@@ -150,7 +150,7 @@ func (t transactions) decide(ctx context.Context, op string, r request, most tim
 		switch status, failed := t.Status(ctx, r.xid); {
 		case failed == nil && (isDecided(status) || status == protocol.StatusFinished && kindOf(r.message) == kindRollback):
 			return answer, status, nil
-		case !silent || timeLeft(ctx) < minAttemptTimeout, failed == nil && status != protocol.StatusBegin:
+		case !silent || ctx.timeLeft() < minAttemptTimeout, failed == nil && status != protocol.StatusBegin:
 			return answer, protocol.StatusUnKnown, err
 		}
 	}
@@ -158,12 +158,6 @@ func (t transactions) decide(ctx context.Context, op string, r request, most tim
 
 // statusTime is the part of a decision's time-out that is reserved for a status query.
 const statusTime = 5
-
-// timeLeft is how long a context with a deadline goes on.
-func timeLeft(ctx context.Context) time.Duration {
-	end, _ := ctx.Deadline()
-	return time.Until(end)
-}
 
 // isDecided reports whether a status says what was decided.
 func isDecided(s protocol.GlobalStatus) bool {

@@ -72,7 +72,11 @@ func (a *attempt) stopWatching() {
 }
 
 // done records that the branch is not failing.
-func (a *attempt) done(ctx context.Context) { a.failures.Done(ctx, a.resource, a.id()) }
+func (a *attempt) done(ctx context.Context) {
+	if !a.failures.Empty() {
+		a.failures.Done(ctx, a.resource, a.id())
+	}
+}
 
 // report logs a failed attempt: in summary if the coordinator retries it, and else in a line of its own.
 func (m *Manager) report(ctx context.Context, a *attempt, status protocol.BranchStatus, final bool, err error) {

@@ -142,9 +142,12 @@ func (f *Failures) expire(in *incident, now time.Time) {
 	f.tracked.Add(int64(len(in.items) - before))
 }
 
+// Empty reports whether no item is failing.
+func (f *Failures) Empty() bool { return f.tracked.Load() == 0 }
+
 // Done records that an item needs no more attempts. It logs the end of an incident that has had a summary.
 func (f *Failures) Done(ctx context.Context, resource, id string) {
-	if f.tracked.Load() > 0 && f.remove(resource, id) {
+	if !f.Empty() && f.remove(resource, id) {
 		f.log.InfoContext(ctx, "the failures have ended", "kind", f.kind, "resource", resource)
 	}
 }

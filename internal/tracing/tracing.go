@@ -4,6 +4,8 @@ package tracing
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"sync"
 
 	"go.opentelemetry.io/otel"
@@ -16,6 +18,18 @@ import (
 
 var tracer = otel.Tracer("github.com/qiao-tx/qiao")
 
+// placeholder is the provider that OpenTelemetry has until a program sets one. Its spans record nothing, but are allocated.
+// It is nil if one was set earlier, or if the library has renamed the type, and then every span is started.
+var placeholder = func() trace.TracerProvider {
+	if p := otel.GetTracerProvider(); fmt.Sprintf("%T", p) == "*global.tracerProvider" {
+		return p
+	}
+	return nil
+}()
+
+// noSpan records nothing.
+var noSpan = trace.SpanFromContext(context.Background())
+
 // Attributes. Their names are documented.
 const (
 	xidKey      = attribute.Key("qiao.xid")
@@ -26,7 +40,10 @@ const (
 
 // Start begins a span, about the transaction x unless that is empty.
 func Start(ctx context.Context, name, x string) (context.Context, trace.Span) {
-	ctx, span := tracer.Start(ctx, name)
+	if otel.GetTracerProvider() == placeholder && !trace.SpanContextFromContext(ctx).IsValid() {
+		return ctx, noSpan
+	}
+	ctx, span := tracer.Start(ctx, strings.Clone(name)) // so that the caller's name can stay on its stack
 	SetXID(span, x)
 	return ctx, span
 }

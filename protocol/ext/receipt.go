@@ -80,7 +80,10 @@ type Mark struct {
 const markPrefix = "~q~"
 
 // String encodes m.
-func (m Mark) String() string { return markPrefix + base36(m.Scope) + "~" + m.Path }
+func (m Mark) String() string {
+	scope := strconv.AppendUint(make([]byte, 0, 16), m.Scope, 36)
+	return markPrefix + string(scope) + "~" + m.Path
+}
 
 // ParseMark returns the mark of a request key, if it has one.
 func ParseMark(requestKey string) (Mark, bool) {
