@@ -136,6 +136,8 @@ func (r *Resource) open(ctx context.Context) (err error) {
 	}
 	r.named.Do(func() {})
 	s.BranchData = r.origin.ApplicationData()
+	s.StatementName = "a statement on " + protocol.HideCredentials(r.ID())
+	s.TxName = "a local transaction on " + protocol.HideCredentials(r.ID())
 	return nil
 }
 

@@ -10,14 +10,17 @@ import (
 // Columns lists the columns that an image holds: all that can be written, and read
 // exactly. Those that the database computes are among them where a unique index has them,
 // until the image is recorded.
-func Columns(t *schema.Table) []schema.Column {
-	columns := make([]schema.Column, 0, len(t.Columns))
-	for _, c := range t.Columns {
-		if !c.Opaque && (!c.Generated || decidesUnique(t, c.Name)) || t.IsKey(c.Name) {
-			columns = append(columns, c)
-		}
+func Columns(t *schema.Table) []schema.Column { return slices.Clone(SharedColumns(t)) }
+
+// SharedColumns is Columns for callers that do not change the result, which is usually the table's own list.
+func SharedColumns(t *schema.Table) []schema.Column {
+	leftOut := func(c schema.Column) bool {
+		return (c.Opaque || c.Generated && !decidesUnique(t, c.Name)) && !t.IsKey(c.Name)
 	}
-	return columns
+	if !slices.ContainsFunc(t.Columns, leftOut) {
+		return slices.Clip(t.Columns)
+	}
+	return slices.DeleteFunc(slices.Clone(t.Columns), leftOut)
 }
 
 // Written leaves out the columns that the database computes, but for those of the key.

@@ -169,15 +169,17 @@ func KeysSize(t *schema.Table, img Image) (bytes int) {
 					bytes += len(v)
 				}
 			case int32:
-				bytes += len(strconv.Itoa(int(v)))
+				bytes += digits(int64(v))
 			case int64:
-				bytes += len(strconv.FormatInt(v, 10))
+				bytes += digits(v)
 			}
 			bytes += len(",")
 		}
 	}
 	return bytes
 }
+
+func digits(n int64) int { return len(strconv.AppendInt(make([]byte, 0, 20), n, 10)) }
 
 // Empty reports whether there is nothing to lock.
 func (l *Locks) Empty() bool { return len(l.tables) == 0 }

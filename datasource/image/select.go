@@ -15,6 +15,16 @@ var bareName = []string{"", ""}
 // SelectList is the select list that reads the columns exactly, whatever the settings of the driver and the session.
 // The names stand behind a qualifier unless that is "".
 func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) string {
+	return selectList(d, qualifier, columns, "")
+}
+
+// UnnamedList is SelectList for a query that nothing refers to by its column names, and that has no ORDER BY. They all
+// have the same one of one byte, which the server sends and the driver keeps in place of each expression.
+func UnnamedList(d schema.Dialect, columns []schema.Column) string {
+	return selectList(d, "", columns, " AS _")
+}
+
+func selectList(d schema.Dialect, qualifier string, columns []schema.Column, suffix string) string {
 	if qualifier != "" {
 		qualifier = d.Quote(qualifier) + "."
 	}
@@ -32,6 +42,7 @@ func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) str
 		if qualifier != "" { // a second column of the same name would make ORDER BY ambiguous
 			list = appendQuoted(append(list, " AS "...), d, "qiao:"+c.Name)
 		}
+		list = append(list, suffix...)
 	}
 	return string(list)
 }
@@ -101,6 +112,7 @@ func WhereKeysOf(d schema.Dialect, qualifier string, t *schema.Table, keys [][]a
 		}
 	}
 	var b strings.Builder
+	b.Grow(32 * len(keys) * len(t.PrimaryKey))
 	args := make([]any, 0, len(keys)*len(t.PrimaryKey))
 	for i, key := range keys {
 		if i > 0 {

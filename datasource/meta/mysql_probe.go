@@ -207,9 +207,10 @@ func mysqlLiteral(s string) string {
 
 // mysqlDefinition is the answer to SHOW CREATE TABLE without the next AUTO_INCREMENT value.
 func mysqlDefinition(rows [][]any) string {
-	columns, options, _ := strings.Cut(firstRow(rows).text(1), "\n)")
+	text := firstRow(rows).text(1)
+	_, options, _ := strings.Cut(text, "\n)")
 	before, after, _ := strings.Cut(options, " AUTO_INCREMENT=")
-	return columns + before + strings.TrimLeft(after, "0123456789")
+	return text[:len(text)-len(options)+len(before)] + strings.TrimLeft(after, "0123456789")
 }
 
 // mysqlActivity is all of mysqlCounters, or "" if the server lacks some.

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 	"weak"
 
@@ -81,7 +81,12 @@ func (p Probe) Hold() (release func()) {
 		return func() {}
 	}
 	w.holders.Add(1)
-	return sync.OnceFunc(func() { w.holders.Add(-1) })
+	var released atomic.Bool
+	return func() {
+		if !released.Swap(true) {
+			w.holders.Add(-1)
+		}
+	}
 }
 
 // Confirm reports whether t still describes its table, given the rows that each of p.Queries returned. It uses conn

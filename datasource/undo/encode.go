@@ -14,13 +14,13 @@ import (
 
 // Encode writes a record. The error is ErrUnwritable.
 func (c Codec) Encode(r Record) ([]byte, error) {
-	const envelope = 700 // about what an entry takes beside its rows
+	const envelope = 900 // about what an entry takes beside its rows
 	size := 0
 	for _, e := range r.Entries {
 		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
 	}
 	w := &writer{c: c, out: make([]byte, 0, min(size, MaxSize))}
-	w.field.Value = make([]byte, 0, 128)
+	w.field.Value = w.short[:0]
 	w.object(classLog).raw(`,"xid":`).text(r.XID).raw(`,"branchId":`).number(r.BranchID).raw(`,"sqlUndoLogs":` + listStart)
 	for i, e := range r.Entries {
 		w.comma(i).entry(e)
@@ -44,6 +44,7 @@ type writer struct {
 	out   []byte
 	err   error     // the first one
 	field wireField // reused with the buffer of its Value, or each field would be allocated
+	short [128]byte // the first such buffer
 }
 
 func (w *writer) entry(e Entry) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 )
 
 // The functions below call a driver as database/sql would: by the newest
@@ -115,7 +116,12 @@ func unnamed(ctx context.Context, args []driver.NamedValue) ([]driver.Value, err
 
 // Bind makes driver arguments of our own values.
 func Bind(c driver.Conn, args []any) ([]driver.NamedValue, error) {
-	named := make([]driver.NamedValue, len(args))
+	return BindInto(make([]driver.NamedValue, len(args)), c, args)
+}
+
+// BindInto is Bind with a buffer, which it uses if that is large enough.
+func BindInto(buffer []driver.NamedValue, c driver.Conn, args []any) ([]driver.NamedValue, error) {
+	named := slices.Grow(buffer[:0], len(args))[:len(args)]
 	checker, checks := c.(driver.NamedValueChecker)
 	for i, arg := range args {
 		named[i] = driver.NamedValue{Ordinal: i + 1, Value: arg}

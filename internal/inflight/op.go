@@ -24,7 +24,7 @@ type Op struct {
 	what  string
 	kind  opKind
 	// ctxErr is the argument of AbortsWith.
-	ctxErr atomic.Pointer[func() error]
+	ctxErr atomic.Value
 }
 
 // opKind is what an operation does.
@@ -106,13 +106,13 @@ func (s *Scope) add(op *Op) {
 // ctxErr is the Err method of that context; nil withdraws the declaration.
 func (op *Op) AbortsWith(ctxErr func() error) {
 	if op != nil {
-		op.ctxErr.Store(&ctxErr)
+		op.ctxErr.Store(ctxErr)
 	}
 }
 
 func (op *Op) aborted() bool {
-	ctxErr := op.ctxErr.Load()
-	return ctxErr != nil && *ctxErr != nil && (*ctxErr)() != nil
+	ctxErr, _ := op.ctxErr.Load().(func() error)
+	return ctxErr != nil && ctxErr() != nil
 }
 
 // Done ends the operation; err is non-nil if it failed, was rolled back or is in doubt. Only the first call counts.

@@ -135,7 +135,8 @@ type KeyFinder interface {
 }
 
 // MySQLSummary are the result columns that tell how many rows the preceding statement has affected, and the last generated key.
-const MySQLSummary = "ROW_COUNT(), LAST_INSERT_ID()"
+// They are named as in image.UnnamedList.
+const MySQLSummary = "ROW_COUNT() AS _, LAST_INSERT_ID() AS _"
 
 // KeyNamer is a database in which a query can name the keys that the preceding INSERT has generated.
 type KeyNamer interface {

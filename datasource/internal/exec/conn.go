@@ -16,7 +16,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/inflight"
-	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -135,17 +134,21 @@ func (c *Conn) examine(ctx context.Context, scope Scope, r Request) (call strate
 }
 
 // dispatch runs a statement in the open transaction, in one of its own, or in none.
-func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (result Result, err error) {
+func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, unproven error) (Result, error) {
 	switch st := call.Request.Parsed; {
 	case unproven != nil:
 		return c.executeWatched(ctx, scope, call, unproven)
 	case c.tx != nil:
 		return c.tx.execute(ctx, call)
 	case st.Savepoint.Verb != 0: // it might begin a transaction, which would go back to the pool
-		return result, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
+		return Result{}, sqlparse.Refuse("a savepoint outside of a local transaction", "begin one with BeginTx and execute it there")
 	case !plan.Protected(st) && !call.LocksReads:
 		return c.session.Run(ctx, call.Request.Command(call.Fetch))
 	}
+	return c.executeAutocommit(ctx, scope, call)
+}
+
+func (c *Conn) executeAutocommit(ctx context.Context, scope Scope, call strategy.Call) (result Result, err error) {
 	kind := txstate.AutocommitStatement
 	if c.source.PresetReads && !plan.Protected(call.Request.Parsed) && mayRunTwice(call.Request.Parsed) {
 		kind = txstate.AutocommitQuery
@@ -164,10 +167,10 @@ func (c *Conn) dispatch(ctx context.Context, scope Scope, call strategy.Call, un
 // transaction, which is one operation from its first write on.
 func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 	if c.tx == nil {
-		op, err = scope.Caller.StartWrite(scope.XID, "a statement on "+protocol.HideCredentials(c.source.ResourceID))
+		op, err = scope.Caller.StartWrite(scope.XID, c.source.StatementName)
 	} else if c.tx.op == nil {
-		c.tx.op, err = scope.Caller.StartWrite(scope.XID, "a local transaction on "+protocol.HideCredentials(c.source.ResourceID))
-		c.tx.op.AbortsWith(c.tx.ctxErr)
+		c.tx.op, err = scope.Caller.StartWrite(scope.XID, c.source.TxName)
+		c.tx.op.AbortsWith(c.tx.ctx.Err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, scope.XID, err)

@@ -48,7 +48,7 @@ func (t *Tx) execute(ctx context.Context, call strategy.Call) (Result, error) {
 	if savepoint.Verb != 0 {
 		t.followSavepoint(ctx, savepoint)
 	}
-	if t.conn.caps.LateErrors {
+	if t.conn.caps.LateErrors && s.result.Stream != nil {
 		s.result.OnError = func(err error) { t.fail(err, false) }
 	}
 	return s.result, nil

@@ -92,7 +92,7 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 	if sent == 0 {
 		return nil, nil
 	}
-	results, err := c.sendBound(ctx, nil, bound, queries, wrap.ReadAll)
+	results, err := c.sendBound(ctx, nil, bound, queries, readAll)
 	if errors.Is(err, driver.ErrSkip) {
 		return nil, nil
 	}

@@ -22,6 +22,17 @@ type scriptConn struct {
 	// bound is what the session still holds of earlier texts.
 	bound bindings
 	kept  keptStatements
+	// scratch serves one Change after another.
+	scratch scratch
+}
+
+// scratch has buffers that are large enough for usual statements.
+type scratch struct {
+	statements [8]string
+	args       [32]driver.NamedValue
+	row        [32]driver.Value
+	// rows is handed out to the caller.
+	rows [][]any
 }
 
 func (c *scriptConn) End(ctx context.Context, statement string) error {
@@ -47,10 +58,10 @@ func (c *scriptConn) Queries(ctx context.Context, begin bool, queries []dialect.
 		text, _ := inlined(q.SQL, q.Args)
 		texts = append(texts, text)
 	}
-	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries), wrap.ReadAll)
+	return c.results(ctx, strings.Join(texts, "; "), nil, len(queries), readAll)
 }
 
-// rowReader reads the rows of one result.
+// rowReader reads the rows of one result, and leaves them open.
 type rowReader func(driver.Rows) ([][]any, error)
 
 // results runs a text that has n queries. After an error it returns the answers that were complete.
@@ -60,7 +71,6 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 		return nil, err
 	}
 	defer func() { err = wrap.Also(err, rows.Close()) }()
-	var current driver.Rows = resultSet{rows}
 	answers = make([][][]any, 0, n)
 	for i := range n {
 		if i > 0 {
@@ -70,7 +80,7 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 				return answers, err
 			}
 		}
-		answer, err := read(current)
+		answer, err := read(rows)
 		if err != nil {
 			return answers, err
 		}
@@ -78,6 +88,9 @@ func (c *scriptConn) results(ctx context.Context, text string, args []driver.Nam
 	}
 	return answers, nil
 }
+
+// readAll is a rowReader that keeps the driver's types.
+func readAll(rows driver.Rows) ([][]any, error) { return wrap.ReadAll(resultSet{rows}) }
 
 // resultSet keeps rows open for the next result.
 type resultSet struct{ driver.Rows }
@@ -95,17 +108,11 @@ const (
 )
 
 func (c *scriptConn) CommitAfter(ctx context.Context, last dialect.Statement) (err, commitErr error) {
-	args := slices.Clone(last.Args)
-	for i, arg := range args {
-		if b, ok := arg.([]byte); ok && len(b) <= maxWritten {
-			args[i] = blob(b)
-		}
-	}
-	text, ok := inlined(last.SQL, args)
+	text, ok := appendInlined(make([]byte, 0, 4*shortText), last.SQL, last.Args, true)
 	if !ok {
 		return errors.ErrUnsupported, nil
 	}
-	_, err = c.mysqlConn.ExecContext(ctx, text+"; COMMIT", nil)
+	_, err = c.mysqlConn.ExecContext(ctx, string(text)+"; COMMIT", nil)
 	if wrap.RefusedByMySQL(err) || errors.Is(err, driver.ErrBadConn) {
 		return err, nil
 	}
@@ -118,16 +125,22 @@ func (*scriptConn) Inline(query string, args []any) (string, bool) { return inli
 // inlined puts the arguments of a single statement into its text, if that is certain to mean the
 // same in every session: texts that need no escaping, and numbers.
 func inlined(query string, args []any) (string, bool) {
+	text, ok := appendInlined(make([]byte, 0, shortText), query, args, false)
+	if len(args) == 0 && ok {
+		return query, true
+	}
+	return string(text), ok
+}
+
+// appendInlined is inlined with an empty buffer, and returns nil for a statement that cannot be inlined. blobs means that
+// arguments of bytes are for binary columns.
+func appendInlined(text []byte, query string, args []any, blobs bool) ([]byte, bool) {
 	if strings.Contains(query, ";") || strings.Count(query, "?") != len(args) {
-		return "", false // a question mark may belong to a text
+		return nil, false // a question mark may belong to a text
 	}
 	if hasOddCount(query, args) {
-		return "", false
+		return nil, false
 	}
-	if len(args) == 0 {
-		return query, len(query) <= maxInlined
-	}
-	text := make([]byte, 0, shortText)
 	for _, arg := range args {
 		before, after, _ := strings.Cut(query, "?")
 		text = append(text, before...)
@@ -142,19 +155,24 @@ func inlined(query string, args []any) (string, bool) {
 			text = strconv.AppendInt(text, v, 10)
 		case uint64:
 			text = strconv.AppendUint(text, v, 10)
-		case blob:
-			text = v.appendLiteral(slices.Grow(text, len(v)*5/4+len(query))) // most of it is quoted
+		case []byte:
+			if !blobs || len(v) > maxWritten {
+				return nil, false
+			}
+			text = blob(v).appendLiteral(slices.Grow(text, len(v)*5/4+len(query))) // most of it is quoted
 		case string:
 			if strings.ContainsAny(v, "'\\;\x00") {
-				return "", false
+				return nil, false
 			}
 			text = appendInQuotes(text, v)
 		default:
-			return "", false
+			return nil, false
 		}
 	}
-	text = append(text, query...)
-	return string(text), len(text) <= maxInlined
+	if len(text)+len(query) > maxInlined {
+		return nil, false
+	}
+	return append(text, query...), true
 }
 
 // hasOddCount reports whether a LIMIT or OFFSET gets an argument that is no integer. Only the binary protocol converts it.

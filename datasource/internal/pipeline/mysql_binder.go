@@ -71,7 +71,7 @@ func (b *binder) failIf(condition string, args ...any) {
 // setFirst adds an assignment to the beginning of the text, unless that has it.
 func (b *binder) setFirst(assignment string, args ...any) {
 	if !slices.Contains(b.checks, assignment) {
-		b.checks = append(b.checks, assignment)
+		b.checks = append(slices.Grow(b.checks, 2), assignment) // most texts have two or none
 		b.checkArgs = append(b.checkArgs, args...)
 	}
 }
@@ -207,12 +207,11 @@ func (b *binder) assign(value any) (ok bool) {
 
 // bound returns all statements of the text, and reports whether they are short enough.
 func (b *binder) bound() (Bound, bool) {
-	all := Bound{leaves: bindings{b.variables, b.temporary}, uses: b.uses}
-	var set []string
-	if len(b.checks) > 0 { // variables always come with sameCharacterSets
-		set = []string{"SET " + strings.Join(b.checks, ", ") + string(b.assignments)}
+	all := Bound{statements: b.statements, leaves: bindings{b.variables, b.temporary}, uses: b.uses}
+	if len(b.checks) > 0 { // variables and prepares always come with sameCharacterSets
+		set := "SET " + strings.Join(b.checks, ", ") + string(b.assignments)
+		all.statements = slices.Concat([]string{set}, b.prepares, b.statements)
 	}
-	all.statements = slices.Concat(set, b.prepares, b.statements)
 	for i, arg := range slices.Concat(b.checkArgs, b.args) {
 		all.args = append(all.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -49,7 +48,10 @@ func (b bindings) release() []string {
 // sendBound runs a text of first and b, which has n queries, and removes its arguments from the session. After an error
 // it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
 func (c *scriptConn) sendBound(ctx context.Context, first []string, b Bound, n int, read rowReader) ([][][]any, error) {
-	text := strings.Join(slices.Concat(first, b.statements, b.leaves.release()), "\n;") // a statement may end in a comment
+	all := append(make([]string, 0, 16), first...)
+	all = append(all, b.statements...)
+	all = append(all, b.leaves.release()...)
+	text := strings.Join(all, "\n;") // a statement may end in a comment
 	answers, err := c.results(ctx, text, b.args, n, read)
 	c.kept.settle(b.uses, err)
 	if err != nil && !errors.Is(err, driver.ErrSkip) { // the server has skipped the rest of the text

@@ -64,19 +64,20 @@ var summary = Part{dialect.Statement{SQL: "SELECT " + dialect.MySQLSummary + " L
 const summaryColumns = 2
 
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
-	b := binder{argumentFormat: c.format, kept: &c.kept}
+	defer func() { c.scratch = scratch{} }() // it refers to the application's values
+	b := binder{argumentFormat: c.format, kept: &c.kept, statements: c.scratch.statements[:0]}
 	b.interpolates = b.interpolates && !change.Prepared
 	if change.ZeroGenerates {
 		b.failIf("FIND_IN_SET('NO_AUTO_VALUE_ON_ZERO', @@sql_mode) > 0")
 	}
-	middle := []Part{change.Statement, summary}
-	if change.Summarized {
-		middle = middle[:1]
+	parts := append(make([]Part, 0, 8), change.Before...)
+	parts = append(parts, change.Statement)
+	if !change.Summarized {
+		parts = append(parts, summary)
 	}
-	parts := slices.Concat(change.Before, middle, change.After)
-	b.statements = make([]string, 0, len(parts))
+	parts = append(parts, change.After...)
 	for _, part := range parts {
-		if args, err := wrap.Bind(c.mysqlConn, part.Args); err != nil || !b.add(part, args) {
+		if args, err := wrap.BindInto(c.scratch.args[:], c.mysqlConn, part.Args); err != nil || !b.add(part, args) {
 			return a, errors.ErrUnsupported
 		}
 	}
@@ -88,7 +89,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
-	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1, readTexts)
+	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1, c.scratch.readTexts)
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}
@@ -157,6 +158,6 @@ func (c *scriptConn) Revert(ctx context.Context, change Change) (complete bool, 
 	if change.Begin {
 		rollback = "ROLLBACK"
 	}
-	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, wrap.ReadAll)
+	warnings, err := c.results(ctx, rollback+"; SHOW WARNINGS LIMIT 64", nil, 1, readAll)
 	return err == nil && !slices.ContainsFunc(warnings[0], func(w []any) bool { return dialect.Text(w[1]) == incompleteRollback }), err
 }

@@ -88,7 +88,7 @@ func (c *scriptConn) evaluate(ctx context.Context, expression dialect.Statement)
 	if err != nil {
 		return "", err
 	}
-	answers, err := c.results(ctx, "SELECT "+expression.SQL+" LIMIT 1", args, 1, wrap.ReadAll)
+	answers, err := c.results(ctx, "SELECT "+expression.SQL+" LIMIT 1", args, 1, readAll)
 	if err != nil {
 		return "", err
 	}

@@ -4,6 +4,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 )
 
@@ -49,8 +50,10 @@ func Texts(raw [][]byte) []any {
 }
 
 // readTexts is a rowReader that turns bytes into strings, which an image can keep without another copy.
-func readTexts(rows driver.Rows) (all [][]any, err error) {
-	values := make([]driver.Value, len(rows.Columns()))
+func (s *scratch) readTexts(rows driver.Rows) (all [][]any, err error) {
+	width := len(rows.Columns())
+	values := slices.Grow(s.row[:0], width)[:width]
+	all = s.takeRoomForRow()
 	for {
 		switch err := rows.Next(values); {
 		case errors.Is(err, io.EOF):
@@ -60,6 +63,16 @@ func readTexts(rows driver.Rows) (all [][]any, err error) {
 		}
 		all = append(all, withTexts(values))
 	}
+}
+
+// takeRoomForRow returns an empty result. Most have one row, and these share an allocation.
+func (s *scratch) takeRoomForRow() [][]any {
+	if len(s.rows) == 0 {
+		s.rows = make([][]any, 4)
+	}
+	room := s.rows[:0:1]
+	s.rows = s.rows[1:]
+	return room
 }
 
 func withTexts(values []driver.Value) []any {

@@ -57,9 +57,12 @@ func Stored(d dialect.Values, c schema.Column, given any) (any, error) {
 	return value, nil
 }
 
+// noColumns is the only combination of no values.
+var noColumns = [][]sqlparse.Value{nil}
+
 // combinations combines the values that columns must equal. It is nil if one of them is open, or if there are too many.
 func combinations(equal []sqlparse.Equality, columns []string, limit int) [][]sqlparse.Value {
-	keys := [][]sqlparse.Value{nil}
+	keys := noColumns
 	for _, name := range columns {
 		i := slices.IndexFunc(equal, func(e sqlparse.Equality) bool { return strings.EqualFold(e.Column, name) })
 		if i < 0 || len(keys)*len(equal[i].Values) > limit {

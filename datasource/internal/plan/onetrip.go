@@ -44,7 +44,7 @@ func (p Plan) OneTrip() (OneTrip, bool) {
 		return OneTrip{}, key != nil
 	}
 	// With the statement's own comparisons, the query locks no other rows.
-	var conditions []string
+	conditions := make([]string, 0, 4)
 	var args []any
 	for _, e := range key {
 		comparison := " = ?"
@@ -73,7 +73,7 @@ func (p Plan) imageWhere(t Target, condition string) string {
 	if summarizes(t) {
 		head = "SELECT " + dialect.MySQLSummary + ", "
 	}
-	return head + d.SelectList("", image.Columns(t.Table)) + " FROM " + t.Table.Quoted(d.ID()) +
+	return head + image.UnnamedList(d.ID(), image.SharedColumns(t.Table)) + " FROM " + t.Table.Quoted(d.ID()) +
 		" WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
 }
 
@@ -83,30 +83,34 @@ func (p Plan) namingKey(t Target) []sqlparse.Equality {
 	if slices.ContainsFunc(t.Table.PrimaryKey, func(name string) bool { return !p.keeps(st, name) }) {
 		return nil
 	}
-	indexes := [][]string{t.Table.PrimaryKey}
-	for _, index := range t.Table.Unique {
-		var names []string
-		for _, c := range index.Columns {
-			names = append(names, c.Name)
-		}
-		indexes = append(indexes, names)
+	if key, ok := p.namingIndex(t, t.Table.PrimaryKey); ok {
+		return key
 	}
-	for _, names := range indexes {
-		var key []sqlparse.Equality
-		rows := 1
-		for _, name := range names {
-			c, _ := t.Table.Column(name)
-			if e := equalityOf(st, name); len(e.Values) > 0 && p.keeps(st, name) && !c.Generated && !c.OnUpdate {
-				key, rows = append(key, e), min(rows*len(e.Values), maxKnownRows+1)
-			}
+	for _, index := range t.Table.Unique {
+		var columns []string
+		for _, c := range index.Columns {
+			columns = append(columns, c.Name)
 		}
-		// A single row stays locked even if it fails further conditions. Of several, the after image would lock those.
-		locksNoMore := rows == 1 || st.Kind == sqlparse.Delete || len(st.Conditions) == len(key) && st.Limit.SQL == ""
-		if len(key) == len(names) && rows <= maxKnownRows && locksNoMore {
+		if key, ok := p.namingIndex(t, columns); ok {
 			return key
 		}
 	}
 	return nil
+}
+
+// namingIndex is namingKey for the columns of one index.
+func (p Plan) namingIndex(t Target, columns []string) (key []sqlparse.Equality, ok bool) {
+	st, rows := t.Statement, 1
+	for _, name := range columns {
+		c, _ := t.Table.Column(name)
+		if e := equalityOf(st, name); len(e.Values) > 0 && p.keeps(st, name) && !c.Generated && !c.OnUpdate {
+			key = append(key, e)
+			rows = min(rows*len(e.Values), maxKnownRows+1)
+		}
+	}
+	// A single row stays locked even if it fails further conditions. Of several, the after image would lock those.
+	locksNoMore := rows == 1 || st.Kind == sqlparse.Delete || len(st.Conditions) == len(key) && st.Limit.SQL == ""
+	return key, len(key) == len(columns) && rows <= maxKnownRows && locksNoMore
 }
 
 // equalityOf has no values if WHERE leaves the column open.

@@ -119,7 +119,10 @@ func New(in Input) (p Plan, err error) {
 		return p, err
 	}
 	// No global transaction can lock rows that have no key.
-	keyed := slices.DeleteFunc(slices.Clone(p.Targets), Target.keyless)
+	keyed := p.Targets
+	if slices.ContainsFunc(keyed, Target.keyless) {
+		keyed = slices.DeleteFunc(slices.Clone(keyed), Target.keyless)
+	}
 	if len(keyed) == 0 && (in.LocksOnly || !Writes(st)) {
 		return p, nil
 	}

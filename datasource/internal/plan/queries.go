@@ -25,7 +25,8 @@ func (in Input) Build() *Builder { return &Builder{args: in.Args} }
 
 // Text appends SQL with its own arguments.
 func (b *Builder) Text(sql string, args ...any) *Builder {
-	b.SQL, b.Args = b.SQL+sql, append(b.Args, args...)
+	b.SQL += sql
+	b.Args = append(b.Args, args...)
 	return b
 }
 

@@ -54,8 +54,12 @@ func (t Target) Cascades() []schema.Reference {
 }
 
 // Names lists the relations that the plan of a statement depends on.
-func Names(st *sqlparse.Statement) (names []Name) {
-	for _, part := range parts(st) {
+func Names(st *sqlparse.Statement) []Name {
+	return appendNames(make([]Name, 0, 1), st) // inlined, so that one name stays on the caller's stack
+}
+
+func appendNames(names []Name, st *sqlparse.Statement) []Name {
+	for _, part := range appendParts(make([]*sqlparse.Statement, 0, 1), st) {
 		names = append(names, Name{part.Schema, part.Table})
 	}
 	return names
@@ -63,15 +67,15 @@ func Names(st *sqlparse.Statement) (names []Name) {
 
 func isJoin(st *sqlparse.Statement) bool { return st.Joined != nil && len(st.Joined.Tables) > 0 }
 
-// parts splits a statement by the tables whose rows it may change or lock.
-func parts(st *sqlparse.Statement) (all []*sqlparse.Statement) {
+// appendParts splits a statement by the tables whose rows it may change or lock.
+func appendParts(all []*sqlparse.Statement, st *sqlparse.Statement) []*sqlparse.Statement {
 	switch {
 	case !Protected(st):
-		return nil
+		return all
 	case isJoin(st):
-		return st.Joined.Tables
+		return append(all, st.Joined.Tables...)
 	case st.Wrapped == nil || st.Head != "":
-		return []*sqlparse.Statement{st}
+		return append(all, st)
 	}
 	for _, q := range st.Wrapped.Queries {
 		all = append(all, q.Changes...)
@@ -95,7 +99,7 @@ func (in Input) temporary() (bool, error) {
 }
 
 func (in Input) targets() (targets []Target, err error) {
-	all := parts(in.Statement)
+	all := appendParts(make([]*sqlparse.Statement, 0, 1), in.Statement)
 	if isJoin(in.Statement) && in.Statement.Kind == sqlparse.Update {
 		if all, err = in.assignedTables(); err != nil {
 			return nil, err

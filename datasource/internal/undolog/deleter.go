@@ -26,9 +26,10 @@ type deletion struct {
 	key Key
 	// written is the result of Log.Forget.
 	written time.Time
-	// absent is set, before done, if the record is known not to have existed.
+	// absent is set if the record is known not to have existed. It and err may be read once done is closed.
 	absent bool
-	done   chan error // capacity 1
+	err    error
+	done   chan struct{}
 }
 
 func keysOf(batch []*deletion) []Key {
@@ -62,7 +63,7 @@ func newDeleter(del func(context.Context, []*deletion) error) *deleter {
 // remove returns when the record is deleted, for good. On an error it may still
 // be there; the same record may be removed again.
 func (d *deleter) remove(ctx context.Context, w *deletion) error {
-	w.done = make(chan error, 1)
+	w.done = make(chan struct{})
 	select {
 	case d.queue <- w:
 		phasetwo.Park(ctx) // or else a batch would keep rollbacks waiting
@@ -72,8 +73,8 @@ func (d *deleter) remove(ctx context.Context, w *deletion) error {
 		return ctx.Err()
 	}
 	select {
-	case err := <-w.done:
-		return err
+	case <-w.done:
+		return w.err
 	case <-d.closed:
 		return ErrClosed
 	case <-ctx.Done():
@@ -99,7 +100,8 @@ func (d *deleter) run(ctx context.Context) {
 		err := d.delete(ctx, batch)
 		cancel()
 		for _, w := range batch {
-			w.done <- err
+			w.err = err
+			close(w.done)
 		}
 	}
 }

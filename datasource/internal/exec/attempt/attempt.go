@@ -30,6 +30,9 @@ type Attempt struct {
 	schema  *schemacheck.Checker
 	// tables are those that it has looked up.
 	tables []plan.Name
+	// firstName and firstChecked begin tables and Unseen.Tables, since most statements have one table.
+	firstName    [1]plan.Name
+	firstChecked [1]*schema.Table
 }
 
 // Progress is how far an attempt has got.
@@ -50,7 +53,10 @@ type Progress struct {
 
 // New begins an attempt in the transaction that has these parts.
 func New(s *session.Session, j *journal.Journal, c *schemacheck.Checker) *Attempt {
-	return &Attempt{session: s, journal: j, schema: c}
+	a := &Attempt{session: s, journal: j, schema: c}
+	a.tables = a.firstName[:0]
+	a.Unseen.Tables = a.firstChecked[:0]
+	return a
 }
 
 // Lookup returns a table from the cache.

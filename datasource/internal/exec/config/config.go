@@ -34,6 +34,8 @@ type Source struct {
 	Log, Warnings *slog.Logger
 	// BranchData is the application data of its branches.
 	BranchData string
+	// StatementName and TxName are what errors call its statements and local transactions.
+	StatementName, TxName string
 
 	GlobalLocks, LockReads, BareDeadlockErrors bool
 	// PresetReads means that LockReads comes from a preset, and must not stop a correct program.

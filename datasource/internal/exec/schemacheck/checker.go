@@ -5,6 +5,7 @@ package schemacheck
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
@@ -31,12 +32,17 @@ type Checker struct {
 	cache   *Cache
 	session *session.Session
 	tx      txstate.View
-	// verified are the tables that cannot change while the transaction holds their locks. The table cache relies on that
-	// until releases are called.
-	verified map[*schema.Table]meta.Need
-	releases []func()
+	// verified are the tables that cannot change while the transaction holds their locks.
+	verified []verifiedTable
 	// passed counts all checks that have passed.
 	passed int
+}
+
+type verifiedTable struct {
+	table *schema.Table
+	need  meta.Need
+	// release ends the table cache's reliance on the lock.
+	release func()
 }
 
 // Checker returns that of a new transaction.
@@ -51,7 +57,8 @@ func (c *Cache) Checker(s *session.Session, tx txstate.View) Checker {
 func (c *Checker) Verify(unseen *UnseenWrites, table *schema.Table, updated []string) {
 	unseen.Tables = append(unseen.Tables, table)
 	need := meta.NeedOf(table, updated == nil, updated)
-	if have, ok := c.verified[table]; ok && have >= need && need != meta.NeedReferences {
+	covers := func(v verifiedTable) bool { return v.table == table && v.need >= need }
+	if need != meta.NeedReferences && slices.ContainsFunc(c.verified, covers) {
 		return
 	}
 	probe := c.session.Dialect.Tables().Probe(table, need)
@@ -90,11 +97,12 @@ func (c *Checker) confirm(ctx context.Context, table *schema.Table, probe meta.P
 }
 
 func (c *Checker) rely(table *schema.Table, need meta.Need, probe meta.Probe) {
-	if c.verified == nil {
-		c.verified = map[*schema.Table]meta.Need{}
+	// A table is checked again for each statement that needs its foreign keys, and one entry serves for all.
+	if i := slices.IndexFunc(c.verified, func(v verifiedTable) bool { return v.table == table }); i >= 0 {
+		c.verified[i].need = max(need, c.verified[i].need)
+	} else {
+		c.verified = append(c.verified, verifiedTable{table, need, probe.Hold()})
 	}
-	c.verified[table] = max(need, c.verified[table])
-	c.releases = append(c.releases, probe.Hold())
 	c.passed++
 	// Without a pipeline this may be Galera, whose DDL does not wait for locks, or a wrapper that traces every statement.
 	if probe.Holdable() && c.session.Pipeline() != nil {
@@ -108,9 +116,8 @@ func (c *Checker) Passed() int { return c.passed }
 // Forget must precede whatever may release the table locks that keep migrations out, since other transactions rely on
 // them too.
 func (c *Checker) Forget() {
-	for _, release := range c.releases {
-		release()
+	for _, v := range c.verified {
+		v.release()
 	}
 	c.verified = nil
-	c.releases = nil
 }

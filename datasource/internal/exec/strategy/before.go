@@ -56,7 +56,7 @@ func checkBefore(ctx context.Context, s *Step, t plan.Target, rows image.Image) 
 // these keep their values, the statement does not wait for referring rows, so neither may its image. The returned
 // target then lacks them.
 func lockBefore(ctx context.Context, s *Step, t plan.Target) (plan.Target, image.Image, error) {
-	columns := image.Columns(t.Table)
+	columns := image.SharedColumns(t.Table)
 	cascades := func(rows image.Image) bool { return len(withoutKept(s, t, rows).Cascades()) > 0 }
 	if s.caps.ReturnsImages && t.View == nil && len(t.Table.Triggers) == 0 && len(t.Cascades()) > 0 && !cascades(image.Image{}) {
 		query := s.Matching(t, columns) // without a lock, since raising one may deadlock

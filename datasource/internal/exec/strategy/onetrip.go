@@ -98,7 +98,7 @@ func (t *oneTrip) assemble() {
 	before := make([]pipeline.Part, 0, 4)
 	addImage := func() {
 		t.imageAt = len(before)
-		before = append(before, query(t.Locking(t.Targets[0], image.Columns(t.Targets[0].Table))))
+		before = append(before, query(t.Locking(t.Targets[0], image.SharedColumns(t.Targets[0].Table))))
 	}
 	hasImage := t.Statement.Kind != sqlparse.Insert
 	// The rate of a hot counter depends on how long its row is locked, so a debit checks the schema before that.
@@ -125,7 +125,7 @@ func (t *oneTrip) assemble() {
 	}
 	t.change.Before = before
 	if t.plan.After.SQL != "" {
-		t.change.After = []pipeline.Part{query(t.plan.After)}
+		t.change.After = append(before[len(before):], query(t.plan.After)) // in its spare capacity
 	}
 }
 
@@ -181,7 +181,7 @@ func (t *oneTrip) images(ctx context.Context, answers pipeline.Answers) (old, no
 	target := t.Targets[0]
 	count := int(answers.Affected)
 	table := target.Table
-	columns := image.Columns(target.Table)
+	columns := image.SharedColumns(target.Table)
 	if len(answers.After) > 0 {
 		now, err = t.Reader.Decode(table, columns, answers.After[0], 0)
 		t.Met = now

@@ -68,7 +68,7 @@ func recordReturned(ctx context.Context, s *Step, b before, returned image.Image
 
 // returningImages is the statement with the columns of its images, and RowOrigin at the end.
 func (s *Step) returningImages(table *schema.Table) session.Command {
-	columns := image.Columns(table)
+	columns := image.SharedColumns(table)
 	name := s.Statement.Qualifier()
 	list := s.dialect.SelectList(name, columns)
 	n := len(columns)
@@ -85,7 +85,7 @@ func (s *Step) returnsOld() bool {
 
 // decodeReturned converts AT's columns of returningImages. If the before image is among them, that is stored in b.
 func (s *Step) decodeReturned(b *before, rows [][]any) (_ image.Image, err error) {
-	columns := image.Columns(b.Table)
+	columns := image.SharedColumns(b.Table)
 	if len(rows) > 0 {
 		err = checkOrigin(b.Table, rows, len(rows[0])-originColumns)
 	}
@@ -122,7 +122,7 @@ func runPipelined(ctx context.Context, s *Step, b *before, statement dialect.Sta
 			return out, err
 		}
 	}
-	columns := image.Columns(b.Table)
+	columns := image.SharedColumns(b.Table)
 	batch := []dialect.Statement{statement}
 	if s.Strategy == plan.PipelinedImage {
 		batch = []dialect.Statement{s.Locking(b.Target, columns), statement}

@@ -31,10 +31,10 @@ func (g *Segment) read(ctx context.Context, queries []session.Command) ([]sessio
 func (s *Step) beforeQuery() session.Command {
 	switch {
 	case s.Strategy == plan.PipelinedImage, s.Strategy == plan.ImageReturning:
-		columns := image.Columns(s.Targets[0].Table)
+		columns := image.SharedColumns(s.Targets[0].Table)
 		return session.Command{Statement: s.Locking(s.Targets[0], columns), Extra: len(columns)}
 	case s.Strategy == plan.UpsertReturning && s.Statement.Conflict == sqlparse.Change:
-		columns := image.Columns(s.Targets[0].Table)
+		columns := image.SharedColumns(s.Targets[0].Table)
 		query := conflictQuery(s, s.Conflicts, s.dialect.SelectList("", columns), s.dialect.ForUpdate(dialect.LockValues, ""))
 		return session.Command{Statement: query, Extra: len(columns)}
 	}
@@ -123,7 +123,7 @@ func (g *Segment) record(ctx context.Context, s *Step, old, extra [][]any) error
 		_, err := s.recordKeyless(extra)
 		return err
 	}
-	was, err := s.Reader.Decode(table, image.Columns(table), old, 0)
+	was, err := s.Reader.Decode(table, image.SharedColumns(table), old, 0)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (g *Segment) runCascading(ctx context.Context) ([]session.Result, error) {
 	b := before{Target: s.Targets[0]}
 	answers, err := g.read(ctx, queries)
 	if err == nil {
-		b.rows, err = s.Reader.Decode(b.Table, image.Columns(b.Table), allExtra(answers), 0)
+		b.rows, err = s.Reader.Decode(b.Table, image.SharedColumns(b.Table), allExtra(answers), 0)
 	}
 	if err == nil {
 		b.rows, err = distinct(b.Table, b.rows)
