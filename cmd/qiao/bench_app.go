@@ -57,9 +57,9 @@ With --delay, proxies on the loopback slow down each round trip to the databases
 and the coordinator. SQLite runs in this process and is not delayed. The table
 then counts the round trips that an order waits for when it runs alone, those
 during which it holds its row, and those of the service's first order, which
-also opens connections and reads the schema. For flash-sale, two-rows and shop it
-also counts those between two commits while orders queue for the hot row (hot
-commit), and those that a declined order between the two adds (hot decline).
+also opens connections and reads the schema. Where all orders want one row and
+some are declined, it also counts those between two commits while orders queue
+(hot commit), and those that a declined order between the two adds (hot decline).
 
 Workloads:`)
 	for _, w := range appbench.Workloads() {

@@ -29,11 +29,13 @@ import (
 
 var (
 	workloadNames = flag.String("workload", "uncontended,flash-sale,hot-counter,new-order", "workloads of qiao bench app")
-	modeNames     = flag.String("mode", "all", "none, qiao, java-seata, seata-go; ratios refer to the first")
+	modeNames     = flag.String("mode", "all", "none, qiao, qiao-counter, java-seata, seata-go; ratios refer to the first")
 	duration      = flag.Duration("duration", 5*time.Second, "how long each workload is timed in each mode")
 	warmup        = flag.Duration("warmup", 2*time.Second, "how long it runs before that")
 	delay         = flag.Duration("delay", 0, "the network delay of each round trip to a database or coordinator")
 	jvmWarmup     = flag.Duration("jvm-warmup", 2*time.Minute, "how long Java runs orders before the first measurement")
+	jvmOrders     = flag.Int64("jvm-orders", 50_000, "how many uncontended orders that includes at least")
+	turns         = flag.Int("turns", 1, "divide --duration into this many turns, which the modes take alternately")
 )
 
 // BenchmarkOrders runs the orders of qiao bench app under the AT of Qiao, Java Seata and seata-go: see make compare.
@@ -63,15 +65,18 @@ func BenchmarkOrders(b *testing.B) {
 	file := filepath.Join(b.TempDir(), "seatago.yml")
 	require.NoError(b, os.WriteFile(file, fmt.Appendf(nil, settings, theirs), 0o600))
 	java := javaMode(b, theirs)
+	withCounters := goMode(b, "qiao-counter", orderService{Mode: "at-counter", Coordinator: ours})
+	withCounters.Only = []string{"flash-sale", "hot-counter", "shop"}
 	modes, err := appbench.Select([]appbench.Mode{
 		goMode(b, "none", orderService{Mode: "none"}),
 		goMode(b, "qiao", orderService{Mode: "at", Coordinator: ours}),
+		withCounters,
 		java,
 		goMode(b, "seata-go", orderService{Settings: file}),
 	}, strings.Split(*modeNames, ","))
 	require.NoError(b, err, "--mode")
 
-	warmFor := *jvmWarmup
+	warmFor, warmOrders := *jvmWarmup, *jvmOrders
 	for _, database := range []struct {
 		name, driver string
 		start        func(testing.TB) string
@@ -79,10 +84,10 @@ func BenchmarkOrders(b *testing.B) {
 		b.Run(database.name, func(b *testing.B) {
 			o := appbench.Options{
 				Server: appbench.Server{Driver: database.driver, DSN: database.start(b)}, Workloads: workloads, Modes: modes,
-				Warmup: *warmup, Duration: *duration, Timeout: 3 * orderTimeout, Settle: 8 * time.Second, Progress: os.Stderr,
+				Warmup: *warmup, Duration: *duration, Turns: *turns, Timeout: 3 * orderTimeout, Settle: 8 * time.Second, Progress: os.Stderr,
 			}
-			warmUp(b, o, java, warmFor)
-			warmFor = *jvmWarmup / 4 // from now on only the driver and the dialect are new
+			warmUp(b, o, java, warmFor, warmOrders)
+			warmFor, warmOrders = *jvmWarmup/4, *jvmOrders/4 // from now on only the driver and the dialect are new
 			o.Network = network
 			report, err := appbench.Run(b.Context(), o)
 			for i := range report.Results {
@@ -90,7 +95,7 @@ func BenchmarkOrders(b *testing.B) {
 			}
 			fmt.Printf("\n### %s\n\n%s\n", database.name, report.Markdown())
 			require.NoError(b, err)
-			report.Results = slices.DeleteFunc(report.Results, func(r appbench.Result) bool { return r.Mode != "qiao" })
+			report.Results = slices.DeleteFunc(report.Results, func(r appbench.Result) bool { return !strings.HasPrefix(r.Mode, "qiao") })
 			require.NoError(b, report.Err())
 		})
 	}
@@ -98,17 +103,21 @@ func BenchmarkOrders(b *testing.B) {
 
 // warmUp lets both JVMs compile the code of each workload, and then runs uncontended orders, the most in a given time.
 // Their rates, in the progress lines, show whether the time was enough.
-func warmUp(b *testing.B, o appbench.Options, java appbench.Mode, total time.Duration) {
+func warmUp(b *testing.B, o appbench.Options, java appbench.Mode, total time.Duration, orders int64) {
 	if total <= 0 {
 		return
 	}
 	java.Name = "warming up Java"
-	o.Modes, o.Warmup = []appbench.Mode{java}, 0
+	o.Modes, o.Warmup, o.Turns = []appbench.Mode{java}, 0, 1
 	for _, part := range []struct {
 		workloads []appbench.Workload
 		lasts     time.Duration
-	}{{o.Workloads, total / 4}, {slices.Repeat(appbench.Workloads()[:1], 3), total * 3 / 4}} {
-		o.Workloads, o.Duration = part.workloads, part.lasts/time.Duration(len(part.workloads))
+		orders    int64
+	}{{o.Workloads, total / 4, 0}, {slices.Repeat(appbench.Workloads()[:1], 4), total * 3 / 4, orders}} {
+		n := len(part.workloads)
+		o.Workloads = part.workloads
+		o.Duration = part.lasts / time.Duration(n)
+		o.MinOrders = (part.orders + int64(n) - 1) / int64(n)
 		_, err := appbench.Run(b.Context(), o)
 		require.NoError(b, err)
 	}

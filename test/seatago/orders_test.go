@@ -72,6 +72,11 @@ func (s orderService) open() (appbench.Service, error) {
 	if err != nil {
 		return appbench.Service{}, err
 	}
+	workloads, err := appbench.Select(appbench.Workloads(), []string{s.Setup.Workload.Name})
+	if err != nil {
+		return appbench.Service{}, err
+	}
+	s.Setup.Workload = workloads[0] // JSON has lost its counters
 	return modes[0].Open(context.Background(), s.Setup)
 }
 

@@ -47,7 +47,7 @@ func Modes(cfg *client.Config) []Mode {
 		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
 		{Name: "floor", About: "AT's images and undo records written by hand, no coordinator", Baseline: true, Open: openFloor},
 		{Name: "at", About: "AT with default settings", holdsRows: true, Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
-		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "shop"},
+		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "hot-last", "hot-autocommit", "shop"},
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] })},
 		{Name: "at-maxconns", About: "AT with MaxConns in place of SetMaxOpenConns", Only: []string{"small-pool", "small-pool-tx"}, holdsRows: true,
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.MaxConns, w.MaxOpenConns = w.MaxOpenConns, 0 })},

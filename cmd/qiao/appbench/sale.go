@@ -16,6 +16,8 @@ type sale struct {
 	// ships returns to the first database, so an order needs a connection there while it holds the item's lock.
 	ships      bool
 	autocommit bool
+	// takesLast inserts the row first, and takes the item after the pause.
+	takesLast bool
 }
 
 func (s sale) workload(name, about string) Workload {
@@ -35,8 +37,14 @@ func (s sale) order(id int64, random *rand.Rand) Order {
 	add := func(database int, statement Statement, pause time.Duration) {
 		o.Steps = append(o.Steps, Step{database, []Statement{statement}, s.autocommit, pause})
 	}
-	add(0, takeItem(item), s.pause)
-	add(1, rowOf("orders", "id = ?", id).insert("id, item", item), 0)
+	insert := rowOf("orders", "id = ?", id).insert("id, item", item)
+	if s.takesLast {
+		add(1, insert, s.pause)
+		add(0, takeItem(item), 0)
+	} else {
+		add(0, takeItem(item), s.pause)
+		add(1, insert, 0)
+	}
 	if s.ships {
 		add(0, rowOf("shipments", "id = ?", id).insert("id, item", item), 0)
 		o.amounts[2] = id

@@ -54,6 +54,8 @@ func Workloads() []Workload {
 	return []Workload{
 		sale{items: 10_000}.workload("uncontended", "10,000 items, no pause"),
 		sale{items: 1, pause: call, declines: true}.workload("flash-sale", "1 item, pause 5 ms, 10 % declined"),
+		sale{items: 1, pause: call, declines: true, takesLast: true}.workload("hot-last", "flash-sale that takes the item last"),
+		sale{items: 1, pause: call, declines: true, autocommit: true}.workload("hot-autocommit", "flash-sale with autocommit"),
 		sale{items: 10, pause: call, declines: true}.workload("bestsellers", "10 items, pause 5 ms, 10 % declined"),
 		sale{items: 100, pause: 150 * time.Millisecond}.workload("slow-call", "100 items, pause 150 ms"),
 		sale{items: 1, pause: call, pool: 10, ships: true, autocommit: true}.workload("small-pool",
