@@ -28,6 +28,10 @@ differences:
     tests: [TestRoundTrips]
     output: 'replace under AT'
     corrects: upserts of unrelated rows deadlocked on gap locks; to avoid these takes another read
+  - package: datasource/at
+    tests: [TestRoundTripsOfPhaseTwo]
+    output: 'actual  : 3\n'
+    corrects: a rollback sent its statements singly, and kept a hot row for 8 to 13 round trips in place of 3
 
 shared:
   internal/claim: client/internal/claim

@@ -20,6 +20,14 @@ differences:
     tests: [TestAcceptedWithoutWork]
     output: 'Error "status 202: " does not contain "status 500"'
     corrects: a GET that answered 202, because a job was still running, became a 500 in a checked transaction
+  - package: datasource/at
+    tests: [TestRoundTripsOfPhaseTwo]
+    output: 'actual  : 3\n'
+    corrects: a rollback sent its statements singly, and kept a hot row for 8 to 13 round trips in place of 3
+  - package: datasource/at
+    tests: [TestAFailureBehindTheStatementLeavesNoChangeWithoutAnImage/count/*]
+    output: 'expected: true\s+actual  : false'
+    corrects: a valid statement failed if AT's own query for its count did; it runs step by step instead
 
 shared:
   internal/claim: client/internal/claim
