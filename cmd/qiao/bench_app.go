@@ -127,6 +127,8 @@ func (f *benchAppFlags) selectRuns(cmd *cobra.Command) (err error) {
 		return errors.New("--rate must not be negative")
 	case o.Turns < 1, o.Turns > 1 && o.Duration/time.Duration(o.Turns) < 10*time.Millisecond:
 		return errors.New("--turns must be at least 1, and leave each turn 10ms of --duration")
+	case o.Rate > 0 && float64(o.Rate)*o.Duration.Seconds() < float64(10*o.Turns): // one order more or less would distort the rate
+		return errors.New("at this --rate a turn has fewer than 10 orders: raise --duration, or lower --turns")
 	case f.delay < 0, f.delay > time.Second:
 		return errors.New("--delay must be between 0 and 1s")
 	}

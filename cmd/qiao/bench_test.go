@@ -80,6 +80,7 @@ func TestBenchNamesWhatIsWrong(t *testing.T) {
 		{"bench app --rate -1", "--rate must not be negative", exitUsage},
 		{"bench app --turns 0", "--turns must be at least 1", exitUsage},
 		{"bench app --turns 1000", "leave each turn 10ms", exitUsage},
+		{"bench app --rate 5 --duration 2s --turns 10", "fewer than 10 orders", exitUsage},
 		{"bench app --dsn shop.db", "SQLite needs no --dsn", exitUsage},
 		{"bench app --driver pgx", "need --dsn", exitUsage},
 		{"bench app --token-file x", "--target only", exitUsage},

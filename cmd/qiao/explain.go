@@ -163,7 +163,8 @@ func printExplanation(out io.Writer, e at.Explanation) error {
 	section("round trips", e.RoundTrips...)
 	section("notes", e.Notes...)
 	if e.Counters != "" {
-		section("hot rows", `if its rows are contended, add "`+e.Counters+`" to Config.Counters to share them (docs/counters.md)`, e.CounterCondition)
+		section("hot rows", `if its rows are contended, add "`+e.Counters+`" to Config.Counters to share them (docs/counters.md)`)
+		section("", sentences(e.CounterCondition)...)
 	}
 	_, err := io.WriteString(out, b.String())
 	return err

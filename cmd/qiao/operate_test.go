@@ -307,7 +307,7 @@ func TestTopShowsRates(t *testing.T) {
 	assert.Regexp(t, `open transactions +3 `, out)
 	assert.Regexp(t, `stock:7 +4 +25ms +db`, out)
 	assert.Contains(t, out, `to share stock:7, add "stock.n\x1b" to Config.Counters`)
-	assert.Contains(t, out, "  Only if:\n  this.\n  And that.\n")
+	assert.Contains(t, out, "  Only if: this.\n  And that.\n")
 	assert.NotContains(t, out, "to share seat")
 	var rates strings.Builder
 	v.rates(&rates, &operator.Overview{Now: now.Add(2 * time.Second), Begun: 15, Started: now})

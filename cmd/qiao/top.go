@@ -215,10 +215,17 @@ func printCounterAdvice(out io.Writer, rows []operator.HotRow) {
 			condition = r.CounterCondition
 		}
 	}
-	// A terminal's view cuts long lines, so each clause gets its own.
-	for clause := range strings.Lines(strings.NewReplacer(". ", ".\n", ": ", ":\n", ", and ", ",\nand ").Replace(display.Escape(condition))) {
-		fmt.Fprintln(out, " ", strings.TrimSpace(clause))
+	if condition == "" {
+		return
 	}
+	for _, sentence := range sentences(condition) { // a terminal's view cuts long lines
+		fmt.Fprintln(out, " ", display.Escape(sentence))
+	}
+	fmt.Fprintln(out, "  A row keeps its advice for up to two minutes after the last wait.")
+}
+
+func sentences(text string) []string {
+	return strings.Split(strings.ReplaceAll(text, ". ", ".\n"), "\n")
 }
 
 // rates are the differences to the view before.

@@ -107,8 +107,10 @@ type Reserve struct {
 const maxCounters = 256
 
 // CounterCondition goes with each advice to declare a counter.
-const CounterCondition = "A counter is safe only if no code acts on the value that it reads back, as for order numbers or a running balance: " +
-	"plain reads and RETURNING include the pending changes of others. Test limits in the UPDATE's WHERE, and read a row FOR UPDATE before you save it. " +
+const CounterCondition = "A counter is safe only if no code acts on the value that it reads back, as for order numbers. " +
+	"Plain reads and RETURNING include the pending changes of others, so check limits in the UPDATE's WHERE. " +
+	"To save the whole row, read it FOR UPDATE first. " +
+	"Do not write or lock the row again after the counter's UPDATE: such transactions deadlock. " +
 	"Declare the same counters in all Go services that change the table."
 
 func boundedCounters(text string) string {

@@ -350,7 +350,7 @@ export const en = {
   "hotRowsHint": "Requests that waited for a row or were refused, in the last one to two minutes.",
   "possibleCounter": "Possible counter",
   "counterHint": "Where a counter is named, statements that only add or subtract have waited. They would share the row if their services added it to Config.Counters (docs/counters.md).",
-  "counterCondition": "A counter is safe only if no code acts on the value that it reads back, as for order numbers or a running balance: plain reads and RETURNING include the pending changes of others. Test limits in the UPDATE's WHERE, and read a row FOR UPDATE before you save it. Declare the same counters in all Go services that change the table.",
+  "counterCondition": "A counter is safe only if no code acts on the value that it reads back, as for order numbers. Plain reads and RETURNING include the pending changes of others, so check limits in the UPDATE's WHERE. To save the whole row, read it FOR UPDATE first. Do not write or lock the row again after the counter's UPDATE: such transactions deadlock. Declare the same counters in all Go services that change the table.",
   "rowConflicts": "Conflicts",
   "meanWait": "Mean wait (ms)",
   "lockedRows": "Locked rows",

@@ -351,7 +351,7 @@ export const zh = {
   "hotRowsHint": "最近一到两分钟内等待行锁或被拒绝的请求。",
   "possibleCounter": "可声明的计数器",
   "counterHint": "给出了计数器的行上，有只做加减的语句等待过。如果它们所在的服务把该计数器加入 Config.Counters，它们就可以共享该行（docs/zh/counters.md）。",
-  "counterCondition": "只有在没有任何代码依据读回的值行事（例如生成订单号或记录流水余额）时，计数器才是安全的：普通读和 RETURNING 会包含其他事务未决的修改。请在 UPDATE 的 WHERE 中检查上下限，整行保存之前先用 FOR UPDATE 读取。所有修改该表的 Go 服务都要声明相同的计数器。",
+  "counterCondition": "只有在没有任何代码依据读回的值行事（例如生成订单号）时，计数器才是安全的。普通读和 RETURNING 会包含其他事务未决的修改，因此请在 UPDATE 的 WHERE 中检查上下限。如需整行保存，请先用 FOR UPDATE 读取。执行计数器的 UPDATE 之后，不要再次写入或锁定该行，否则这样的事务会死锁。所有修改该表的 Go 服务都要声明相同的计数器。",
   "rowConflicts": "冲突次数",
   "meanWait": "平均等待（毫秒）",
   "lockedRows": "锁定的行",
