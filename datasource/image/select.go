@@ -21,7 +21,7 @@ func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) str
 // UnnamedList is SelectList for a query that nothing refers to by its column names, and that has no ORDER BY. They all
 // have the same one of one byte, which the server sends and the driver keeps in place of each expression.
 func UnnamedList(d schema.Dialect, columns []schema.Column) string {
-	return selectList(d, "", columns, " AS _")
+	return selectList(d, "", columns, " AS x") // for an underscore, MariaDB would search all its character sets
 }
 
 func selectList(d schema.Dialect, qualifier string, columns []schema.Column, suffix string) string {
