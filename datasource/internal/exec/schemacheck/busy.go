@@ -19,8 +19,9 @@ const (
 	lease = 100 * time.Millisecond
 	// maxShared bounds a shared check for the sake of waiters that let others pass, such as LOCK TABLES … READ.
 	maxShared = time.Second
-	// A table is busy if it was checked busyChecks times in the last window.
+	// A table is busy if it was checked busyChecks times in the last window, or in this one for longer than a burst.
 	window, busyChecks = time.Second, 8
+	burst              = 3 * lease
 	// failureBackoff is the pause after a failure, such as a wait behind a migration or a lack of connections.
 	failureBackoff = 10 * time.Second
 )
@@ -38,10 +39,10 @@ type busyTables struct {
 
 // activity is what is known of the checks of a table.
 type activity struct {
-	// checks counts those of this window, and busy is the result of the one before.
-	checks int
-	busy   bool
-	last   time.Time
+	// checks counts those of this window, which began with one at first.
+	checks      int
+	busy        bool
+	first, last time.Time
 }
 
 // count notes a check of a table. It returns the tables to lock, if any; the caller must then call end.
@@ -56,8 +57,12 @@ func (b *busyTables) count(table *schema.Table, now time.Time) (busy []*schema.T
 		a = new(activity)
 		b.tables[table] = a
 	}
+	if a.checks == 0 {
+		a.first = now
+	}
 	a.checks++
 	a.last = now
+	a.busy = a.busy || a.checks >= busyChecks && now.Sub(a.first) > burst
 	if !a.busy || b.sharing || now.Before(b.resumeAt) {
 		return nil
 	}

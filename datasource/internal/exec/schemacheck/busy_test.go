@@ -27,6 +27,9 @@ func TestOnlyBusyTablesAreShared(t *testing.T) {
 	b.end(errors.New("too many connections"), now)
 	require.Zero(t, shares(time.Millisecond, failureBackoff))
 	require.Equal(t, 1, shares(time.Millisecond, time.Second))
+	b.end(nil, now)
+	now = now.Add(time.Minute)
+	require.Equal(t, 1, shares(time.Millisecond, window/2), "load after a pause")
 }
 
 // A migration of one table stops only the transactions of that table.
