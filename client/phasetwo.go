@@ -139,53 +139,43 @@ func (d *dispatcher) schedule(ctx context.Context, l *taskQueue) {
 			l.finish(o)
 			continue
 		}
-		o.execution = execution{ctx, d, l, o, o.request.Message}
 		d.running.Add(1)
-		go o.execution.run()
+		go d.run(ctx, l, o, o.request.Message)
 	}
 	if l.idle() {
 		delete(d.queues, l.resource)
 	}
 }
 
-// execution is a task that has started.
-type execution struct {
-	ctx        context.Context
-	dispatcher *dispatcher
-	queue      *taskQueue
-	task       *task
-	message    protocol.Message
-}
-
 // makeRoom lets another task start beside one that has become slow.
-func (e *execution) makeRoom() {
-	e.dispatcher.mu.Lock()
-	defer e.dispatcher.mu.Unlock()
-	if e.task.prompt { // else it has just ended
-		e.queue.demote(e.task)
-		e.dispatcher.schedule(e.ctx, e.queue)
+func (d *dispatcher) makeRoom(ctx context.Context, l *taskQueue, o *task) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if o.prompt { // else it has just ended
+		l.demote(o)
+		d.schedule(ctx, l)
 	}
 }
 
-// Park lets another task start in place of one that only waits.
-func (e *execution) Park() {
-	e.dispatcher.mu.Lock()
-	defer e.dispatcher.mu.Unlock()
-	if !e.task.parked { // else it may have ended
-		e.queue.park(e.task)
-		e.dispatcher.schedule(e.ctx, e.queue)
+// park lets another task start in place of one that only waits.
+func (d *dispatcher) park(ctx context.Context, l *taskQueue, o *task) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !o.parked { // else it may have ended
+		l.park(o)
+		d.schedule(ctx, l)
 	}
 }
 
-// run executes the task and responds on the connection that delivered it last. If that is gone, the coordinator retries
+// run executes a task and responds on the connection that delivered it last. If that is gone, the coordinator retries
 // over another.
-func (e *execution) run() {
-	ctx, d, l, o, message := e.ctx, e.dispatcher, e.queue, e.task, e.message
+func (d *dispatcher) run(ctx context.Context, l *taskQueue, o *task, message protocol.Message) {
 	defer d.running.Done()
 	call, cancel := context.WithTimeout(ctx, d.timeout)
 	defer cancel()
-	timer := time.AfterFunc(slowAfter, e.makeRoom)
-	answer := d.execute(phasetwo.WithParker(call, e), message, o.key)
+	call = phasetwo.WithPark(call, func() { d.park(ctx, l, o) })
+	timer := time.AfterFunc(slowAfter, func() { d.makeRoom(ctx, l, o) })
+	answer := d.execute(call, message, o.key)
 	slow := !timer.Stop()
 	d.mu.Lock()
 	d.slow.set(o.key, slow && o.key != (taskKey{}) && refusalIn(rpc.Response{Message: answer}) != nil)

@@ -49,8 +49,6 @@ type task struct {
 	prompt bool
 	// parked: the task has started, and counts towards no limit.
 	parked bool
-	// execution is set when it starts.
-	execution execution
 }
 
 type taskKey struct {

@@ -27,18 +27,16 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	return (*boundTx)(tx), nil
+	return boundTx{tx, func() error { return tx.Commit(ctx) }}, nil
 }
 
 // boundTx commits with the context of BeginTx, as database/sql means it.
-type boundTx exec.Tx
-
-func (t *boundTx) Commit() error {
-	tx := (*exec.Tx)(t)
-	return tx.Commit(tx.Context())
+type boundTx struct {
+	*exec.Tx
+	commit func() error
 }
 
-func (t *boundTx) Rollback() error { return (*exec.Tx)(t).Rollback() }
+func (t boundTx) Commit() error { return t.commit() }
 
 // enter precedes each statement of the application.
 func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {

@@ -18,8 +18,8 @@ func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) str
 	return selectList(d, qualifier, columns, "")
 }
 
-// UnnamedList is SelectList for a query that nothing refers to by its column names, and that has no ORDER BY. They all
-// have the same one of one byte, which the server sends and the driver keeps in place of each expression.
+// UnnamedList is SelectList for a query without ORDER BY whose column names nobody reads. Each column is called x, so
+// that neither the server nor the driver copies its expression as a name.
 func UnnamedList(d schema.Dialect, columns []schema.Column) string {
 	return selectList(d, "", columns, " AS x") // for an underscore, MariaDB would search all its character sets
 }

@@ -35,7 +35,6 @@ var (
 	delay         = flag.Duration("delay", 0, "the network delay of each round trip to a database or coordinator")
 	jvmWarmup     = flag.Duration("jvm-warmup", 2*time.Minute, "how long Java runs orders before the first measurement")
 	jvmOrders     = flag.Int64("jvm-orders", 50_000, "how many uncontended orders that includes at least")
-	turns         = flag.Int("turns", 1, "divide --duration into this many turns, which the modes take alternately")
 )
 
 // BenchmarkOrders runs the orders of qiao bench app under the AT of Qiao, Java Seata and seata-go: see make compare.
@@ -84,7 +83,7 @@ func BenchmarkOrders(b *testing.B) {
 		b.Run(database.name, func(b *testing.B) {
 			o := appbench.Options{
 				Server: appbench.Server{Driver: database.driver, DSN: database.start(b)}, Workloads: workloads, Modes: modes,
-				Warmup: *warmup, Duration: *duration, Turns: *turns, Timeout: 3 * orderTimeout, Settle: 8 * time.Second, Progress: os.Stderr,
+				Warmup: *warmup, Duration: *duration, Timeout: 3 * orderTimeout, Settle: 8 * time.Second, Progress: os.Stderr,
 			}
 			warmUp(b, o, java, warmFor, warmOrders)
 			warmFor, warmOrders = *jvmWarmup/4, *jvmOrders/4 // from now on only the driver and the dialect are new
@@ -108,7 +107,7 @@ func warmUp(b *testing.B, o appbench.Options, java appbench.Mode, total time.Dur
 		return
 	}
 	java.Name = "warming up Java"
-	o.Modes, o.Warmup, o.Turns = []appbench.Mode{java}, 0, 1
+	o.Modes, o.Warmup = []appbench.Mode{java}, 0
 	for _, part := range []struct {
 		workloads []appbench.Workload
 		lasts     time.Duration

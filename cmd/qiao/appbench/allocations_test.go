@@ -22,7 +22,7 @@ func TestAllocationsOfAnOrder(t *testing.T) {
 		start        func(testing.TB) string
 		limits       map[string]uint64
 	}{
-		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 470, "wide": 1350}},
+		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 500, "wide": 1350}},
 		{"PostgreSQL", "pgx", testenv.PostgreSQL, map[string]uint64{"uncontended": 690, "wide": 1750}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

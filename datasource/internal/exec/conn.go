@@ -170,7 +170,7 @@ func (c *Conn) track(scope Scope) (op *inflight.Op, err error) {
 		op, err = scope.Caller.StartWrite(scope.XID, c.source.StatementName)
 	} else if c.tx.op == nil {
 		c.tx.op, err = scope.Caller.StartWrite(scope.XID, c.source.TxName)
-		c.tx.op.AbortsWith(c.tx.ctx.Err)
+		c.tx.op.AbortsWith(c.tx.ctxErr)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %s: %w", rm.ErrNotActive, scope.XID, err)

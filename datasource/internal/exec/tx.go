@@ -13,7 +13,6 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/exec/retry"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/rowlock"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/schemacheck"
-	"github.com/qiao-tx/qiao/datasource/internal/exec/session"
 	"github.com/qiao-tx/qiao/datasource/internal/exec/txstate"
 	"github.com/qiao-tx/qiao/datasource/internal/plan"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -34,12 +33,12 @@ type Tx struct {
 	// joinable means that it began outside of global transactions and has run nothing, so a statement may set its scope.
 	joinable bool
 
-	// ctx is the context that the application gave for it.
-	ctx context.Context
-	// inner is the database's transaction, which began at began. It may be deferred.
-	inner    DriverTx
-	began    time.Time
-	deferred deferredTx
+	// inner is the database's transaction, which began at began. reopen begins it with the context that the application
+	// gave for it, and ctxErr is the Err method of that context.
+	inner  DriverTx
+	began  time.Time
+	reopen func() error
+	ctxErr func() error
 	// op is what the global commit waits for.
 	op *inflight.Op
 
@@ -76,7 +75,8 @@ func (c *Conn) Begin(ctx context.Context, options TxOptions) (*Tx, error) {
 }
 
 func (t *Tx) begin(ctx context.Context) error {
-	t.ctx = ctx
+	t.ctxErr = ctx.Err
+	t.reopen = func() error { return t.open(ctx) }
 	t.locks.SetOwner(ctx)
 	if err := t.open(ctx); err != nil {
 		t.locks.Release()
@@ -86,9 +86,6 @@ func (t *Tx) begin(ctx context.Context) error {
 	t.conn.session.EnterTx(&t.state, t.options.Isolation)
 	return nil
 }
-
-// Context returns the context with which the transaction was begun.
-func (t *Tx) Context() context.Context { return t.ctx }
 
 // open begins the database's transaction, or defers that to the first statement.
 func (t *Tx) open(ctx context.Context) error {
@@ -109,8 +106,7 @@ func (t *Tx) open(ctx context.Context) error {
 		return c.source.Side.ExecWhenFree(ctx, &c.session, c.dialect.Begin())
 	case c.session.Pipeline() != nil && (t.state.Implicit() || t.state.Scope().XID != "") && t.state.Restartable() && t.options == TxOptions{}:
 		c.session.DeferBegin()
-		t.deferred = deferredTx{ctx, &c.session}
-		t.inner = &t.deferred
+		t.inner = textTx(func(statement string) error { return c.session.End(ctx, statement) })
 		return nil
 	}
 	inner, err := c.session.Driver.Begin(ctx, t.driverOptions())
@@ -133,15 +129,6 @@ var noTx = textTx(func(string) error { return nil })
 
 func (end textTx) Commit() error   { return end("COMMIT") }
 func (end textTx) Rollback() error { return end("ROLLBACK") }
-
-// deferredTx is a transaction whose BEGIN travels with its first statement.
-type deferredTx struct {
-	ctx     context.Context
-	session *session.Session
-}
-
-func (t *deferredTx) Commit() error   { return t.session.End(t.ctx, "COMMIT") }
-func (t *deferredTx) Rollback() error { return t.session.End(t.ctx, "ROLLBACK") }
 
 // join moves a transaction that has run nothing into the scope of ctx. Frameworks such as go-zero call Begin themselves,
 // and pass the context to statements only.
@@ -170,7 +157,7 @@ func (t *Tx) restart(wait func() error) error {
 	}
 	t.inner = noTx
 	err := wait()
-	return cmp.Or(err, t.state.Reset(t.open(t.ctx)))
+	return cmp.Or(err, t.state.Reset(t.reopen()))
 }
 
 func noWait() error { return nil }
@@ -183,7 +170,7 @@ func (c *Conn) BeginAgain(reconnect func() bool) bool {
 	}
 	c.session.Replaced()
 	c.tx.state.StartOver()
-	_ = c.tx.state.Reset(c.tx.open(c.tx.ctx)) // the statement reports it
+	_ = c.tx.state.Reset(c.tx.reopen()) // the statement reports it
 	return true
 }
 
