@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/qiao-tx/qiao/internal/bounded"
 )
 
 // serverPrograms tell a database from a proxy, a pooler or a tunnel.
@@ -71,7 +73,7 @@ func socketInode(local, remote net.Addr) string {
 	const localField, remoteField, inodeField = 1, 2, 9
 	for file, form := range map[string]func(net.IP) net.IP{"/proc/net/tcp": net.IP.To4, "/proc/net/tcp6": net.IP.To16} {
 		ends := [2]string{procAddress(local, form), procAddress(remote, form)}
-		table, _ := os.ReadFile(file) // a kernel without IPv6 lacks the second
+		table, _ := bounded.Text.ReadFile(file) // a kernel without IPv6 lacks the second
 		for line := range strings.Lines(string(table)) {
 			fields := strings.Fields(line)
 			if len(fields) > inodeField && ends == [2]string{fields[localField], fields[remoteField]} {
@@ -120,7 +122,7 @@ func processes() (all []process) {
 func readProcess(id int) (process, error) {
 	const parent, childrenUser, childrenSystem, started = 1, 13, 14, 19 // after the program's name
 	const tick = 10 * time.Millisecond
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", id))
+	stat, err := bounded.Text.ReadFile(fmt.Sprintf("/proc/%d/stat", id))
 	if err != nil {
 		return process{}, err
 	}
