@@ -26,8 +26,9 @@ const (
 type preparedCheck struct {
 	// query has the columns of the first indicator.
 	query string
-	// repeats says whether the last answer was a proven one, and useless counts those since then that could not become one.
+	// repeats says whether the latest answer is a proven one.
 	repeats atomic.Bool
+	// useless counts answers that can prove nothing. A proven one resets it.
 	useless atomic.Int32
 
 	mu     sync.Mutex
