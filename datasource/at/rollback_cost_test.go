@@ -4,7 +4,6 @@ import (
 	"context"
 	"database/sql/driver"
 	"fmt"
-	"math"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,24 +63,21 @@ func TestRoundTripsOfPhaseTwo(t *testing.T) {
 	var w wire
 	check := func(d schema.Dialect, connector driver.Connector) {
 		e := open(t, d, connector, connector, settings{}, stock)
-		trips := func(end func(xid string), ids ...int) (least int64) {
-			least = math.MaxInt64
-			for range 3 { // the first prepares statements
-				branch, start := e.updateInOrder(ids...), w.turns.Load()
-				end(branch.XID)
-				least = min(least, w.turns.Load()-start)
-			}
-			return least
+		expect := func(trips int64, what string, phaseOne func() (xid string), phaseTwo func(xid string)) {
+			var x string
+			assert.Equal(t, trips, w.least(trips, func() { x = phaseOne() }, func() { phaseTwo(x) }), "%v, %s", d, what)
 		}
-		assert.Equal(t, int64(1), trips(e.tc.commit, 1), d)
-		assert.Equal(t, int64(3), trips(e.tc.rollback, 1), d)
-		assert.Equal(t, int64(3), trips(e.tc.rollback, 1, 2, 3), d)
+		oneRow := func() string { return e.updateInOrder(1).XID }
+		expect(1, "commit", oneRow, e.tc.commit)
+		expect(3, "rollback of one row", oneRow, e.tc.rollback)
+		expect(3, "rollback of three rows", func() string { return e.updateInOrder(1, 2, 3).XID }, e.tc.rollback)
 
 		e.run("CREATE TABLE sale (id INT PRIMARY KEY, note VARCHAR(20), total DECIMAL(9, 2), made TIMESTAMP NULL, weight FLOAT8)")
 		e.run("INSERT INTO sale VALUES (1, '订单', 1.5, '2024-05-06 07:08:09', 0.1), (2, 'it''s', 2.5, '2024-05-06 07:08:09', 0.2)")
 		const sales = "SELECT * FROM sale ORDER BY id"
-		before, least := e.dump(sales), int64(math.MaxInt64)
-		for range 3 {
+		before := e.dump(sales)
+		expect(3, "rollback of each kind of statement and value", func() string {
+			require.Equal(t, before, e.dump(sales))
 			ctx, x := e.global()
 			tx, err := e.db.BeginTx(ctx, nil)
 			require.NoError(t, err)
@@ -93,12 +89,9 @@ func TestRoundTripsOfPhaseTwo(t *testing.T) {
 				require.NoError(t, err)
 			}
 			require.NoError(t, tx.Commit())
-			start := w.turns.Load()
-			e.tc.rollback(x)
-			least = min(least, w.turns.Load()-start)
-			require.Equal(t, before, e.dump(sales))
-		}
-		assert.Equal(t, int64(3), least, "%v, with each kind of statement and value", d)
+			return x
+		}, e.tc.rollback)
+		require.Equal(t, before, e.dump(sales))
 	}
 	my, err := mysql.ParseDSN(testenv.MariaDB(t))
 	require.NoError(t, err)
