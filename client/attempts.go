@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/protocol"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/rpc"
 )
 
@@ -39,36 +40,56 @@ func (h attemptResult) cause() error {
 // request that it would have answered.
 type attempts struct {
 	pool *pool
-	// timeout is that of one attempt, and limit that of the request, whatever its caller's deadline.
+	ctx  requestContext
+	// timeout is that of one attempt, and 0 until one goes to a node of Qiao. limit is that of the request, whatever its
+	// caller's deadline.
 	timeout, limit time.Duration
-	// inbox is nil until an attempt goes to a node of Qiao.
-	inbox *inbox
-}
-
-// inbox receives the results of one request's attempts.
-type inbox struct {
-	results chan attemptResult
 	// awaited counts the attempts whose results have not been taken.
 	awaited int
+
+	// The other fields serve one request after another.
+	results chan attemptResult
 	timer   *time.Timer
+	head    ext.Head
 	// deliver takes the results of attempts on link.
 	link    *link
 	deliver func(rpc.Response, error)
 }
 
+// newAttempts begins a request. Nothing may use its ctx after release.
+func (p *pool) newAttempts(caller context.Context, limit time.Duration) *attempts {
+	a, ok := p.released.Get().(*attempts)
+	if !ok {
+		a = &attempts{pool: p, results: make(chan attemptResult, lateAnswers), timer: time.NewTimer(math.MaxInt64), head: ext.Head{}}
+	}
+	a.ctx = requestContext{Context: caller, deadline: time.Now().Add(limit)}
+	a.timeout = 0
+	a.limit = limit
+	return a
+}
+
+// release leaves a to a later request, unless a result may still arrive.
+func (a *attempts) release() {
+	a.ctx.release()
+	if a.awaited == 0 {
+		a.ctx = requestContext{}
+		a.pool.released.Put(a)
+	}
+}
+
 // expect returns the function that takes the result of a further attempt.
-func (in *inbox) expect(l *link) func(rpc.Response, error) {
-	in.awaited++
-	if in.link != l {
-		in.link = l
-		in.deliver = func(answer rpc.Response, err error) {
+func (a *attempts) expect(l *link) func(rpc.Response, error) {
+	a.awaited++
+	if a.link != l {
+		a.link = l
+		a.deliver = func(answer rpc.Response, err error) {
 			select {
-			case in.results <- attemptResult{l, answer, err}:
+			case a.results <- attemptResult{l, answer, err}:
 			default: // who answers must not wait, and others have answered
 			}
 		}
 	}
-	return in.deliver
+	return a.deliver
 }
 
 // recording shows the answer to a begin to the link's throttle before respond gets it.
@@ -81,28 +102,15 @@ func (l *link) recording(respond func(rpc.Response, error)) func(rpc.Response, e
 	}
 }
 
-func (p *pool) takeInbox() *inbox {
-	if in, ok := p.inboxes.Get().(*inbox); ok {
-		return in
-	}
-	return &inbox{results: make(chan attemptResult, lateAnswers), timer: time.NewTimer(math.MaxInt64)}
-}
-
-// recycle leaves the inbox to a later request, unless a result may still arrive in it.
-func (a *attempts) recycle() {
-	if a.inbox != nil && a.inbox.awaited == 0 {
-		a.pool.inboxes.Put(a.inbox)
-	}
-	a.inbox = nil
-}
-
 // send sends r to l and waits for a response, possibly to an earlier attempt. If a duplicate of r is harmless, the
 // wait has its own time-out. It also ends when l is unresponsive and another node is available.
-func (a *attempts) send(ctx *requestContext, l *link, r request) attemptResult {
+func (a *attempts) send(l *link, r request) attemptResult {
+	ctx := &a.ctx
 	if h, ok := a.lateResult(); ok {
 		return h
 	}
-	message, head := r.messageFor(l)
+	clear(a.head)
+	message, head := r.messageFor(l, a.head)
 	if !l.qiao() {
 		answer, err := l.conn.Call(ctx, message, nil)
 		return attemptResult{l, answer, err}
@@ -117,19 +125,18 @@ func (a *attempts) send(ctx *requestContext, l *link, r request) attemptResult {
 		return attemptResult{from: l, err: &rpc.Error{Op: "call", Type: message.TypeCode(), Err: err}}
 	}
 	wait := ctx.timeLeft()
-	if a.inbox == nil {
+	if a.timeout == 0 {
 		a.timeout = r.keptFor + max((wait-r.keptFor)/attemptsPerTimeout, minAttemptTimeout)
-		a.inbox = a.pool.takeInbox()
 	}
 	if begins { // for rollBackLateBegin
 		wait = a.limit
 	}
-	respond := a.inbox.expect(l)
+	respond := a.expect(l)
 	if begins {
 		respond = l.recording(respond)
 	}
 	l.conn.Ask(message, head, wait, respond)
-	h, err := a.await(ctx, l, r.repeatsAfterSilence(), r.key != "" || kindOf(message) != kindRegister)
+	h, err := a.await(l, r.repeatsAfterSilence(), r.key != "" || kindOf(message) != kindRegister)
 	if err == nil {
 		return h
 	}
@@ -141,9 +148,9 @@ func (a *attempts) send(ctx *requestContext, l *link, r request) attemptResult {
 
 // lateResult returns a response to an abandoned attempt, if one has arrived.
 func (a *attempts) lateResult() (h attemptResult, ok bool) {
-	for a.inbox != nil && len(a.inbox.results) > 0 {
-		h = <-a.inbox.results
-		a.inbox.awaited--
+	for len(a.results) > 0 {
+		h = <-a.results
+		a.awaited--
 		if h.err == nil {
 			return h, true
 		}
@@ -156,14 +163,15 @@ var errUnresponsive = fmt.Errorf("%w: the node has not even answered a heartbeat
 
 // await waits for an answer of l, or of a node that was given up before, until ctx ends. For a repeatable request it
 // gives up after the attempt's time-out, and for a movable one as soon as l is unresponsive and there is another node.
-func (a *attempts) await(ctx *requestContext, l *link, repeatable, movable bool) (attemptResult, error) {
+func (a *attempts) await(l *link, repeatable, movable bool) (attemptResult, error) {
+	ctx := &a.ctx
 	wait := ctx.timeLeft()
 	timesOutFirst := repeatable && a.timeout < wait
 	if timesOutFirst {
 		wait = a.timeout
 	}
-	a.inbox.timer.Reset(wait)
-	defer a.inbox.timer.Stop()
+	a.timer.Reset(wait)
+	defer a.timer.Stop()
 	done := ctx.callerDone() // ctx.Done is asked only when it is about to be closed
 	var silent, changed <-chan struct{}
 	if movable {
@@ -171,8 +179,8 @@ func (a *attempts) await(ctx *requestContext, l *link, repeatable, movable bool)
 	}
 	for {
 		select {
-		case h := <-a.inbox.results:
-			a.inbox.awaited--
+		case h := <-a.results:
+			a.awaited--
 			if h.err == nil || h.from == l {
 				return h, nil
 			}
@@ -184,7 +192,7 @@ func (a *attempts) await(ctx *requestContext, l *link, repeatable, movable bool)
 			silent, changed = nil, news
 		case <-changed:
 			silent, changed = l.conn.Silent(), nil
-		case <-a.inbox.timer.C:
+		case <-a.timer.C:
 			if timesOutFirst {
 				return attemptResult{}, fmt.Errorf("%w: %v", rpc.ErrTimeout, a.timeout)
 			}

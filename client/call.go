@@ -72,15 +72,15 @@ func (r request) choose(last *link, v retryDecision) criteria {
 	return c
 }
 
-// messageFor returns the message and head map to send over l.
-func (r request) messageFor(l *link) (protocol.Message, ext.Head) {
+// messageFor returns the message and head map to send over l. It may use the empty map spare.
+func (r request) messageFor(l *link, spare ext.Head) (protocol.Message, ext.Head) {
 	if !l.qiao() {
 		return r.message, nil
 	}
 	// These are on the hot path, so they are encoded only for a node that reads them.
 	switch r.message.(type) {
 	case *protocol.BranchRegister:
-		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared, Groups: r.groups}.Head()
+		r.head = ext.Register{RequestKey: r.key, Wait: r.wait, Shared: r.shared, Groups: r.groups}.AddTo(spare)
 	case *protocol.GlobalLockQuery:
 		if r.head == nil {
 			r.head = ext.CheckRows{Wait: r.wait}.Head()
@@ -112,10 +112,10 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		}
 		tracing.End(span, cmp.Or(err, refusalIn(answer.Response)))
 	}()
-	ctx := withRequestTimeout(caller, timeout)
-	defer ctx.release()
+	all := c.pool.newAttempts(caller, timeout)
+	defer all.release()
+	ctx := &all.ctx
 	s := retryState{kind: kindOf(r.message), key: r.key != ""}
-	all := attempts{pool: c.pool, limit: timeout}
 	var last *link
 	var cause error
 	for v := retryAny; ; s.retries++ {
@@ -132,19 +132,18 @@ func (c *Client) call(caller context.Context, timeout time.Duration, op string, 
 		if !l.can.Has(r.needs) {
 			return reply{}, errors.ErrUnsupported
 		}
-		h, earlier := all.send(ctx, l, r), s.inDoubt
+		h, earlier := all.send(l, r), s.inDoubt
 		s.outcome, s.qiao = outcomeOf(h.answer, h.err), h.from.qiao()
 		s.inDoubt = s.inDoubt || s.outcome.leavesDoubt()
 		s.several = s.kind == kindBegin && s.outcome != answered && c.pool.several()
 		if cause == nil && ctx.Err() != nil && errors.Is(h.err, ctx.Err()) && context.Cause(ctx) != errRequestTimeout && !l.unresponsive() {
-			if in := all.inbox; s.kind == kindBegin && in != nil {
-				c.spawn(func() { c.rollBackLateBegin(in.results, timeout) })
+			if s.kind == kindBegin && all.awaited > 0 {
+				c.spawn(func() { c.rollBackLateBegin(all.results, timeout) })
 			}
 			return reply{inDoubt: s.inDoubt}, &protocol.Unavailable{Op: op, SafeToRetry: !s.inDoubt, Cause: abandoned{h.cause(), ended(ctx)}}
 		}
 		switch v = s.next(); v {
 		case returnResponse:
-			all.recycle()
 			return reply{h.answer, earlier, !s.qiao}, nil
 		case reject:
 			return reply{Response: h.answer, inDoubt: earlier}, fmt.Errorf("%s: the request cannot be sent: %w", op, h.cause())

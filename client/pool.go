@@ -64,8 +64,8 @@ func (l *link) unresponsive() bool {
 
 // pool holds the links and lets callers wait for one.
 type pool struct {
-	// inboxes has those that requests have recycled.
-	inboxes sync.Pool
+	// released has the attempts of requests that have ended.
+	released sync.Pool
 
 	mu    sync.Mutex
 	links []*link

@@ -50,9 +50,6 @@ func (c Context) String() string {
 	} else if c.GoOnly {
 		serializer = goOnlySerializer
 	}
-	if serializer == "jackson" && compressor == "NONE" && len(c.Parts) == 0 { // a constant for the usual record
-		return "serializer=jackson&compressorType=NONE&" + writtenByUs
-	}
 	text := "serializer=" + serializer + "&compressorType=" + compressor + "&" + writtenByUs
 	if len(c.Parts) == 0 {
 		return text

@@ -204,8 +204,11 @@ type Register struct {
 }
 
 // Head encodes e.
-func (e Register) Head() Head {
-	return put(nil, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
+func (e Register) Head() Head { return e.AddTo(nil) }
+
+// AddTo is Head for a caller that reuses a map. h may be nil.
+func (e Register) AddTo(h Head) Head {
+	return put(h, protocol.HeadRequest, e.RequestKey, protocol.HeadWait, e.Wait.text(), protocol.HeadShared, number(int64(e.Shared), e.Shared > 0),
 		protocol.HeadLockGroups, string(e.Groups))
 }
 
