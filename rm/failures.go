@@ -30,6 +30,7 @@ type attempt struct {
 	branch   int64
 	// resource has no credentials.
 	resource string
+	missing  phasetwo.Missing
 
 	// mu keeps a late timer from counting a call that has returned.
 	mu    sync.Mutex

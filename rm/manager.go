@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backlog"
-	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -202,17 +201,17 @@ var (
 
 func (m *Manager) finish(ctx context.Context, p phase, o protocol.BranchOrder) protocol.BranchOutcome {
 	answer := protocol.BranchOutcome{TxResult: protocol.OK(), XID: o.XID, BranchID: o.BranchID}
-	ctx, missing := phasetwo.WatchMissing(ctx)
 	a := m.newAttempt(p, o)
+	a.missing.Context = ctx
 	if o.Type != protocol.TypeSaga { // a saga's steps run inside the request, and may take long
 		a.watch(ctx)
 	}
-	status, err := m.call(ctx, p, o)
+	status, err := m.call(&a.missing, p, o)
 	a.stopWatching()
 	switch {
 	case err == nil && status == p.done, err == nil && o.Type == protocol.TypeSaga && status != protocol.BranchUnknown:
 		answer.Status = status // a saga that is ordered forward may come back, and the reverse
-		if missing.Load() {
+		if a.missing.Marked() {
 			answer.TxResult = protocol.Failure(protocol.ExceptionUnknown, ext.Missing)
 		}
 		a.done(ctx)

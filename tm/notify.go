@@ -71,8 +71,7 @@ func (t *Tx) beforeCommit(ctx context.Context, hooks []Hook) {
 	if t.completed.Load() && t.rollbackOnly.Load() != nil {
 		return // a Commit that is repeated, and cannot commit
 	}
-	inside := t.within(ctx)
-	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(inside, h.BeforeCommit, t.info()) })
+	t.manager.notify(hooks, "before commit", func(h Hook) func() { return bind(t.within(ctx), h.BeforeCommit, t.info()) })
 }
 
 func (t *Tx) beforeRollback(ctx context.Context) {

@@ -3,7 +3,6 @@ package xa
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"database/sql/driver"
 	"errors"
 	"fmt"
@@ -132,7 +131,7 @@ func (c *conn) begin(ctx context.Context, x string, opts driver.TxOptions, first
 	t.branch = r.branches.begin(t, x, *c.at)
 	id, err := r.cfg.Coordinator.RegisterBranch(ctx, rm.Registration{
 		XID: x, Type: protocol.TypeXA, ResourceID: r.cfg.ResourceID,
-		ApplicationData: t.branch.origin.String(), RequestKey: rand.Text() + t.caller.Mark(),
+		ApplicationData: t.branch.origin.String(), RequestKey: t.caller.NewRequestKey(),
 	})
 	if err != nil {
 		t.undo(ctx)

@@ -7,29 +7,27 @@ import (
 
 type missingKey struct{}
 
-// WatchMissing returns a context for a resource's Commit, and the flag that MarkMissing sets. An error would not do,
-// because the commit must count as done.
-func WatchMissing(ctx context.Context) (context.Context, *atomic.Bool) {
-	watched := &missingContext{Context: ctx}
-	return watched, &watched.missing
-}
-
-type missingContext struct {
+// Missing is the context for a resource's Commit that notes a call of MarkMissing. An error would not do, because the
+// commit must count as done.
+type Missing struct {
 	context.Context
-	missing atomic.Bool
+	marked atomic.Bool
 }
 
-func (c *missingContext) Value(key any) any {
+// Marked reports whether MarkMissing has been called.
+func (m *Missing) Marked() bool { return m.marked.Load() }
+
+func (m *Missing) Value(key any) any {
 	if key == (missingKey{}) {
-		return &c.missing
+		return m
 	}
-	return c.Context.Value(key)
+	return m.Context.Value(key)
 }
 
 // MarkMissing says that the database lacks the branch, although this process saw its phase one succeed and has not
 // tried to finish it before.
 func MarkMissing(ctx context.Context) {
-	if missing, ok := ctx.Value(missingKey{}).(*atomic.Bool); ok {
-		missing.Store(true)
+	if m, ok := ctx.Value(missingKey{}).(*Missing); ok {
+		m.marked.Store(true)
 	}
 }

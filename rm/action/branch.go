@@ -3,11 +3,10 @@ package action
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"math"
-	mathrand "math/rand/v2"
+	"math/rand/v2"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/protocol"
@@ -58,7 +57,7 @@ func inSagaStep(ctx context.Context, b rm.Branch) (context.Context, error) {
 	if err := cmp.Or(step.Err(), ctx.Err()); err != nil { // it may have been undone
 		return ctx, fmt.Errorf("the saga's step is over: %w", err)
 	}
-	b.ID = 1 + mathrand.Int64N(math.MaxInt64) // the fence tells calls apart by it
+	b.ID = 1 + rand.Int64N(math.MaxInt64) // the fence tells calls apart by it
 	return context.WithValue(WithBranch(ctx, b), sharingKey{}, &sharing{branch: b}), nil
 }
 
@@ -79,7 +78,7 @@ func Register(ctx context.Context, c rm.Coordinator, kind protocol.BranchType, e
 	}
 	scope := inflight.ScopeOf(ctx)
 	b.ID, err = c.RegisterBranch(ctx, rm.Registration{
-		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: rand.Text() + scope.Mark(),
+		XID: b.XID, Type: kind, ResourceID: b.ResourceID, ApplicationData: data, RequestKey: scope.NewRequestKey(),
 	})
 	if err != nil {
 		return ctx, err

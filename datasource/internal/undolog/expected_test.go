@@ -46,11 +46,11 @@ func testMissing(t *testing.T, d dialect.Dialect, opener driver.DriverContext, d
 		require.NoError(t, pool.Do(ctx, func(s *sidepool.Session) error { return l.insertTombstone(ctx, s, key) }))
 	}
 	misses := func() bool {
-		ctx, missing := phasetwo.WatchMissing(ctx)
-		status, err := l.Commit(ctx, rm.Branch{XID: key.XID, ID: key.BranchID})
+		missing := &phasetwo.Missing{Context: ctx}
+		status, err := l.Commit(missing, rm.Branch{XID: key.XID, ID: key.BranchID})
 		require.NoError(t, err)
 		require.Equal(t, protocol.BranchPhaseTwoCommitted, status)
-		return missing.Load()
+		return missing.Marked()
 	}
 
 	require.False(t, misses(), "phase one has failed, still runs, or ran elsewhere")

@@ -7,7 +7,6 @@ package rowlock
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"sync/atomic"
 	"time"
@@ -84,7 +83,7 @@ func (l *Locker) xid() string { return l.tx.Scope().XID }
 // holder returns the request key, and draws one if there is none.
 func (l *Locker) holder() string {
 	if l.requestKey == "" {
-		l.requestKey = rand.Text() + l.tx.Scope().Caller.Mark()
+		l.requestKey = l.tx.Scope().Caller.NewRequestKey()
 	}
 	return l.requestKey
 }
