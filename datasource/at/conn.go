@@ -27,16 +27,17 @@ func (c *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, e
 	if err != nil {
 		return nil, err
 	}
-	return boundTx{tx, func() error { return tx.Commit(ctx) }}, nil
+	return boundTx(func(end func(*exec.Tx, context.Context) error) error { return end(tx, ctx) }), nil
 }
 
 // boundTx commits with the context of BeginTx, as database/sql means it.
-type boundTx struct {
-	*exec.Tx
-	commit func() error
-}
+type boundTx func(end func(*exec.Tx, context.Context) error) error
 
-func (t boundTx) Commit() error { return t.commit() }
+func (t boundTx) Commit() error { return t((*exec.Tx).Commit) }
+
+func (t boundTx) Rollback() error {
+	return t(func(tx *exec.Tx, _ context.Context) error { return tx.Rollback() })
+}
 
 // enter precedes each statement of the application.
 func (c *conn) enter(ctx context.Context, query string) (exec.Scope, error) {

@@ -120,7 +120,8 @@ func longestPiece(text string) (longest string) {
 func (l *Locks) add(table, key string) {
 	i := slices.IndexFunc(l.tables, func(t tableLocks) bool { return t.name == table })
 	if i < 0 {
-		i, l.tables = len(l.tables), append(l.tables, tableLocks{name: table})
+		i = len(l.tables)
+		l.tables = appendTable(l.tables, table)
 	}
 	t := &l.tables[i]
 	if t.has(key) {
@@ -135,6 +136,19 @@ func (l *Locks) add(table, key string) {
 	t.keys = append(t.keys, key)
 	l.count++
 	l.bytes += len(key) + len(",")
+}
+
+// appendTable allocates the first table together with its first key, which is often the only one.
+func appendTable(tables []tableLocks, name string) []tableLocks {
+	if len(tables) > 0 {
+		return append(tables, tableLocks{name: name})
+	}
+	first := new(struct {
+		table [1]tableLocks
+		key   [1]string
+	})
+	first.table[0] = tableLocks{name: name, keys: first.key[:0]}
+	return first.table[:]
 }
 
 func (t *tableLocks) has(key string) bool {

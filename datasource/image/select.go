@@ -15,20 +15,24 @@ var bareName = []string{"", ""}
 // SelectList is the select list that reads the columns exactly, whatever the settings of the driver and the session.
 // The names stand behind a qualifier unless that is "".
 func SelectList(d schema.Dialect, qualifier string, columns []schema.Column) string {
-	return selectList(d, qualifier, columns, "")
+	return string(appendSelectList(make([]byte, 0, 2048), d, qualifier, columns, ""))
 }
 
-// UnnamedList is SelectList for a query without ORDER BY whose column names nobody reads. Each column is called x, so
-// that neither the server nor the driver copies its expression as a name.
-func UnnamedList(d schema.Dialect, columns []schema.Column) string {
-	return selectList(d, "", columns, " AS x") // for an underscore, MariaDB would search all its character sets
+// AppendUnnamed appends "columns FROM table" for the image of a query without ORDER BY whose column names nobody reads.
+// Each column is called x, so that neither the server nor the driver copies its expression as a name.
+func AppendUnnamed(query []byte, d schema.Dialect, t *schema.Table) []byte {
+	query = appendSelectList(query, d, "", SharedColumns(t), " AS x") // for an underscore, MariaDB would search all its character sets
+	query = append(query, " FROM "...)
+	if t.Schema != "" {
+		query = append(appendQuoted(query, d, t.Schema), '.')
+	}
+	return appendQuoted(query, d, t.Name)
 }
 
-func selectList(d schema.Dialect, qualifier string, columns []schema.Column, suffix string) string {
+func appendSelectList(list []byte, d schema.Dialect, qualifier string, columns []schema.Column, suffix string) []byte {
 	if qualifier != "" {
 		qualifier = d.Quote(qualifier) + "."
 	}
-	list := make([]byte, 0, 2048) // on the stack
 	for i, c := range columns {
 		if i > 0 {
 			list = append(list, ", "...)
@@ -44,7 +48,7 @@ func selectList(d schema.Dialect, qualifier string, columns []schema.Column, suf
 		}
 		list = append(list, suffix...)
 	}
-	return string(list)
+	return list
 }
 
 // appendQuoted appends d.Quote(name) without allocating it.

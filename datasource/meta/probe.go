@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
-	"sync/atomic"
+	"sync"
 	"time"
 	"weak"
 
@@ -76,16 +76,21 @@ func (c *Cache) Probe(t *schema.Table, need Need) Probe {
 // No migration can finish meanwhile, so concurrent transactions get cheaper probes. Call release before the lock may
 // be lost: before COMMIT or any ROLLBACK is sent, and when a statement fails. Further calls of it do nothing.
 func (p Probe) Hold() (release func()) {
-	w := p.watch
-	if w == nil {
-		return func() {}
+	p.Acquire()
+	return sync.OnceFunc(p.Release)
+}
+
+// Acquire is Hold for a caller that calls Release exactly once.
+func (p Probe) Acquire() {
+	if p.watch != nil {
+		p.watch.holders.Add(1)
 	}
-	w.holders.Add(1)
-	var released atomic.Bool
-	return func() {
-		if !released.Swap(true) {
-			w.holders.Add(-1)
-		}
+}
+
+// Release ends what Acquire has declared.
+func (p Probe) Release() {
+	if p.watch != nil {
+		p.watch.holders.Add(-1)
 	}
 }
 

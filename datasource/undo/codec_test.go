@@ -341,10 +341,10 @@ func TestValuesForJava(t *testing.T) {
 	} {
 		t.Run(v.name, func(t *testing.T) {
 			f := image.Field{Name: "c", Type: v.typ, Value: v.v}
-			var before, after wireField
-			before.Type, after.Type = f.Type, f.Type
-			require.NoError(t, c.mysqlBefore(f, &before))
-			require.NoError(t, c.mysqlAfter(f, &after))
+			before, err := c.mysqlBefore(f, wireField{Type: f.Type})
+			require.NoError(t, err)
+			after, err := c.mysqlAfter(f, wireField{Type: f.Type})
+			require.NoError(t, err)
 			assert.Equal(t, v.before, fmt.Sprintf("%d %s", before.Type, before.Value))
 			assert.Equal(t, v.after, strings.TrimSpace(fmt.Sprintf("%d %s %s", after.Type, after.Value, after.Exact)))
 
@@ -365,8 +365,8 @@ func TestValuesForJava(t *testing.T) {
 		})
 	}
 	key := image.Field{Name: "id", Type: schema.JDBCInteger, Key: true, Value: int64(4294967295)}
-	w := wireField{Type: key.Type}
-	require.NoError(t, c.mysqlBefore(key, &w))
+	w, err := c.mysqlBefore(key, wireField{Type: key.Type})
+	require.NoError(t, err)
 	assert.Equal(t, schema.JDBCInteger, w.Type, "Java finds the row by it")
 }
 

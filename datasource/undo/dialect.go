@@ -18,7 +18,7 @@ type dialect struct {
 }
 
 // fieldEncoder completes w, whose Value is an empty buffer, with the value of f.
-type fieldEncoder func(c Codec, f image.Field, w *wireField) error
+type fieldEncoder func(c Codec, f image.Field, w wireField) (wireField, error)
 
 var dialects = map[schema.Dialect]dialect{
 	schema.MySQL:      {mysqlValues.insert, mysqlValues.update, Codec.mysqlBefore, Codec.mysqlAfter, mysqlForJava, true},

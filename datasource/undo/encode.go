@@ -19,8 +19,9 @@ func (c Codec) Encode(r Record) ([]byte, error) {
 	for _, e := range r.Entries {
 		size += envelope + (LeastSize(e.Before)+LeastSize(e.After))*5/4
 	}
-	w := &writer{c: c, out: make([]byte, 0, min(size, MaxSize))}
-	w.field.Value = w.short[:0]
+	const shortValue = 128
+	memory := make([]byte, shortValue+min(size, MaxSize))
+	w := &writer{c: c, scratch: memory[:0:shortValue], out: memory[shortValue:shortValue]}
 	w.object(classLog).raw(`,"xid":`).text(r.XID).raw(`,"branchId":`).number(r.BranchID).raw(`,"sqlUndoLogs":` + listStart)
 	for i, e := range r.Entries {
 		w.comma(i).entry(e)
@@ -40,11 +41,10 @@ const (
 // writer appends Jackson's rendering of Seata's undo classes, with default typing: objects carry "@class". It runs in
 // every commit, so it does without reflection. Java ignores the members that it does not know.
 type writer struct {
-	c     Codec
-	out   []byte
-	err   error     // the first one
-	field wireField // reused with the buffer of its Value, or each field would be allocated
-	short [128]byte // the first such buffer
+	c       Codec
+	out     []byte
+	err     error  // the first one
+	scratch []byte // for the value of one field after another
 }
 
 func (w *writer) entry(e Entry) {
@@ -109,20 +109,21 @@ func (w *writer) column(f image.Field, encode fieldEncoder) (err error) {
 	if isMoment {
 		f.Value = moment.Local
 	}
-	w.field = wireField{Type: f.Type, Value: w.field.Value[:0]}
+	field := wireField{Type: f.Type, Value: w.scratch}
 	if encode != nil {
-		err = encode(w.c, f, &w.field)
+		field, err = encode(w.c, f, field)
 	} else {
-		w.field.Value, err = w.c.appendValue(w.field.Value, f.Type, f.Value)
+		field.Value, err = w.c.appendValue(field.Value, f.Type, f.Value)
 	}
+	w.scratch = field.Value[:0]
 	keyType := keyNone
 	if f.Key {
 		keyType = keyPrimary
 	}
 	w.object(classField).raw(`,"name":`).text(f.Name).raw(`,"keyType":`).text(keyType)
-	w.raw(`,"type":`).number(int64(w.field.Type)).raw(`,"value":`).json(w.field.Value)
-	if w.field.Exact != nil {
-		w.raw(`,"exact":`).json(w.field.Exact)
+	w.raw(`,"type":`).number(int64(field.Type)).raw(`,"value":`).json(field.Value)
+	if field.Exact != nil {
+		w.raw(`,"exact":`).json(field.Exact)
 	}
 	if moment.UTC != "" {
 		w.raw(`,"utc":`).text(string(moment.UTC))

@@ -16,16 +16,16 @@ import (
 
 // mysqlAfter writes a value as Java's driver reads it, and beside it, where
 // that is another, the value itself.
-func (c Codec) mysqlAfter(f image.Field, w *wireField) (err error) {
+func (c Codec) mysqlAfter(f image.Field, w wireField) (_ wireField, err error) {
 	read := image.AsJavaReads(f.Type, f.Value)
 	if w.Value, err = c.appendValue(w.Value, f.Type, read); err != nil || image.Equal(read, f.Value) {
-		return err
+		return w, err
 	}
 	if t, ok := f.Value.(image.Time); ok {
 		w.Value = c.withMillis(string(t), w.Value)
 	}
 	w.Exact, err = c.appendValue(nil, f.Type, f.Value)
-	return err
+	return w, err
 }
 
 // withMillis is a TIME as the moment that Java's driver reads, to the
@@ -41,13 +41,13 @@ func (c Codec) withMillis(clock string, whole json.RawMessage) json.RawMessage {
 
 // mysqlBefore writes a value from which Java's driver makes exactly that value
 // again. A key stays as it is: Java finds the row by it.
-func (c Codec) mysqlBefore(f image.Field, w *wireField) (err error) {
+func (c Codec) mysqlBefore(f image.Field, w wireField) (_ wireField, err error) {
 	value := f.Value
 	if !f.Key {
 		w.Type, value = c.restorable(f.Type, f.Value)
 	}
 	w.Value, err = c.appendValue(w.Value, w.Type, value)
-	return err
+	return w, err
 }
 
 // restorable replaces what Java's driver, given the column's type, would write

@@ -22,8 +22,8 @@ func TestAllocationsOfAnOrder(t *testing.T) {
 		start        func(testing.TB) string
 		limits       map[string]uint64
 	}{
-		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 500, "wide": 1350}},
-		{"PostgreSQL", "pgx", testenv.PostgreSQL, map[string]uint64{"uncontended": 690, "wide": 1750}},
+		{"MariaDB", "mysql", testenv.MariaDB, map[string]uint64{"uncontended": 455, "wide": 1280}},
+		{"PostgreSQL", "pgx", testenv.PostgreSQL, map[string]uint64{"uncontended": 660, "wide": 1680}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			server := Server{c.driver, c.start(t)}

@@ -135,7 +135,7 @@ type KeyFinder interface {
 }
 
 // MySQLSummary are the result columns that tell how many rows the preceding statement has affected, and the last generated key.
-// They are named as in image.UnnamedList.
+// They are named as in image.AppendUnnamed.
 const MySQLSummary = "ROW_COUNT() AS x, LAST_INSERT_ID() AS x"
 
 // KeyNamer is a database in which a query can name the keys that the preceding INSERT has generated.

@@ -77,7 +77,7 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 			break
 		}
 		if s.Kind == Write {
-			b.statements = append(b.statements, "SET "+overflowIf("ROW_COUNT() <> "+strconv.FormatInt(s.Count, 10)))
+			b.body = appendStatement(b.body, "SET "+overflowIf("ROW_COUNT() <> "+strconv.FormatInt(s.Count, 10)))
 		}
 		longer, fits := b.bound()
 		if !fits {
@@ -92,7 +92,7 @@ func (c *scriptConn) Batch(ctx context.Context, steps []Step) ([][][]any, error)
 	if sent == 0 {
 		return nil, nil
 	}
-	results, err := c.sendBound(ctx, nil, bound, queries, readAll)
+	results, err := c.sendBound(ctx, "", bound, queries, readAll)
 	if errors.Is(err, driver.ErrSkip) {
 		return nil, nil
 	}

@@ -28,9 +28,9 @@ type scriptConn struct {
 
 // scratch has buffers that are large enough for usual statements.
 type scratch struct {
-	statements [8]string
-	args       [32]driver.NamedValue
-	row        [32]driver.Value
+	body [2 * shortText]byte
+	args [32]driver.NamedValue
+	row  [32]driver.Value
 	// rows is handed out to the caller.
 	rows [][]any
 }

@@ -40,7 +40,9 @@ func formatOf(cfg *mysql.Config) argumentFormat {
 // here too.
 type binder struct {
 	argumentFormat
-	checks, prepares, statements []string
+	checks, prepares []string
+	// body has the statements that follow those.
+	body []byte
 	// assignments set the variables, and each begins with a comma.
 	assignments []byte
 	variables   int
@@ -113,8 +115,8 @@ func (b *binder) add(p Part, named []driver.NamedValue) bool {
 	query := strings.TrimRight(p.SQL, "; \t\r\n")
 	args := valuesOf(named)
 	if p.Literals {
-		if text, ok := inlined(query, args); ok {
-			b.statements = append(b.statements, text)
+		if text, ok := appendInlined(make([]byte, 0, shortText), query, args, false); ok {
+			b.body = appendStatement(b.body, text)
 			return true
 		}
 	}
@@ -122,6 +124,14 @@ func (b *binder) add(p Part, named []driver.NamedValue) bool {
 		return b.addInterpolated(query, args)
 	}
 	return b.addPrepared(query, args)
+}
+
+// appendStatement adds a statement to a text, which may be empty or end in a comment.
+func appendStatement[T string | []byte](text []byte, statement T) []byte {
+	if len(text) > 0 {
+		text = append(text, "\n;"...)
+	}
+	return append(text, statement...)
 }
 
 func valuesOf(args []driver.NamedValue) []any {
@@ -142,7 +152,7 @@ func (b *binder) addInterpolated(query string, args []any) bool {
 		b.failIf(condition.SQL, condition.Args...)
 	}
 	b.args = append(b.args, args...)
-	b.statements = append(b.statements, query)
+	b.body = appendStatement(b.body, query)
 	return IsSingle(query)
 }
 
@@ -169,7 +179,7 @@ func (b *binder) addPrepared(query string, args []any) bool {
 			return false
 		}
 	}
-	b.statements = append(b.statements, string(execute))
+	b.body = appendStatement(b.body, execute)
 	return true
 }
 
@@ -207,16 +217,16 @@ func (b *binder) assign(value any) (ok bool) {
 
 // bound returns all statements of the text, and reports whether they are short enough.
 func (b *binder) bound() (Bound, bool) {
-	all := Bound{statements: b.statements, leaves: bindings{b.variables, b.temporary}, uses: b.uses}
+	all := Bound{body: b.body, leaves: bindings{b.variables, b.temporary}, uses: b.uses}
 	if len(b.checks) > 0 { // variables and prepares always come with sameCharacterSets
 		set := "SET " + strings.Join(b.checks, ", ") + string(b.assignments)
-		all.statements = slices.Concat([]string{set}, b.prepares, b.statements)
+		all.setup = append([]string{set}, b.prepares...)
 	}
 	for i, arg := range slices.Concat(b.checkArgs, b.args) {
 		all.args = append(all.args, driver.NamedValue{Ordinal: i + 1, Value: arg})
 	}
-	size := b.argBytes
-	for _, statement := range all.statements {
+	size := b.argBytes + len(b.body)
+	for _, statement := range all.setup {
 		size += len(statement)
 	}
 	return all, size <= maxInlined

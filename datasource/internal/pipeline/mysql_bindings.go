@@ -5,7 +5,6 @@ import (
 	"database/sql/driver"
 	"errors"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/wrap"
@@ -45,14 +44,18 @@ func (b bindings) release() []string {
 	return all
 }
 
-// sendBound runs a text of first and b, which has n queries, and removes its arguments from the session. After an error
-// it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
-func (c *scriptConn) sendBound(ctx context.Context, first []string, b Bound, n int, read rowReader) ([][][]any, error) {
-	all := append(make([]string, 0, 16), first...)
-	all = append(all, b.statements...)
-	all = append(all, b.leaves.release()...)
-	text := strings.Join(all, "\n;") // a statement may end in a comment
-	answers, err := c.results(ctx, text, b.args, n, read)
+// sendBound runs first, unless that is empty, and b as one text with n queries, and removes the arguments from the session.
+// After an error it returns the answers that were complete. With driver.ErrSkip, nothing was sent.
+func (c *scriptConn) sendBound(ctx context.Context, first string, b Bound, n int, read rowReader) ([][][]any, error) {
+	text := append(make([]byte, 0, 4*shortText), first...)
+	for _, statement := range b.setup {
+		text = appendStatement(text, statement)
+	}
+	text = appendStatement(text, b.body)
+	for _, statement := range b.leaves.release() {
+		text = appendStatement(text, statement)
+	}
+	answers, err := c.results(ctx, string(text), b.args, n, read)
 	c.kept.settle(b.uses, err)
 	if err != nil && !errors.Is(err, driver.ErrSkip) { // the server has skipped the rest of the text
 		c.bound = c.bound.with(b.leaves)

@@ -65,7 +65,7 @@ const summaryColumns = 2
 
 func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err error) {
 	defer func() { c.scratch = scratch{} }() // it refers to the application's values
-	b := binder{argumentFormat: c.format, kept: &c.kept, statements: c.scratch.statements[:0]}
+	b := binder{argumentFormat: c.format, kept: &c.kept, body: c.scratch.body[:0]}
 	b.interpolates = b.interpolates && !change.Prepared
 	if change.ZeroGenerates {
 		b.failIf("FIND_IN_SET('NO_AUTO_VALUE_ON_ZERO', @@sql_mode) > 0")
@@ -89,7 +89,7 @@ func (c *scriptConn) Change(ctx context.Context, change Change) (a Answers, err 
 	if !ok {
 		return a, errors.ErrUnsupported
 	}
-	results, err := c.sendBound(ctx, []string{first}, bound, len(parts)-1, c.scratch.readTexts)
+	results, err := c.sendBound(ctx, first, bound, len(parts)-1, c.scratch.readTexts)
 	if errors.Is(err, driver.ErrSkip) {
 		return a, errors.ErrUnsupported
 	}

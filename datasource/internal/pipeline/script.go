@@ -36,10 +36,12 @@ var _ Scripter = (*scriptConn)(nil)
 
 // Bound is a statement with those that bind its arguments.
 type Bound struct {
-	statements []string
-	args       []driver.NamedValue
-	leaves     bindings
-	uses       []keptUse
+	setup []string
+	// body is the statement. Within this package it may be several.
+	body   []byte
+	args   []driver.NamedValue
+	leaves bindings
+	uses   []keptUse
 }
 
 func (c *scriptConn) CanBind(ctx context.Context) bool {
@@ -49,7 +51,7 @@ func (c *scriptConn) CanBind(ctx context.Context) bool {
 
 func (c *scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) {
 	if len(args) == 0 {
-		return Bound{statements: []string{query}}, len(query) <= maxInlined
+		return Bound{body: []byte(query)}, len(query) <= maxInlined
 	}
 	// The driver words the errors about arguments, and the SET ahead of the statement would reset ROW_COUNT.
 	if slices.ContainsFunc(args, func(arg driver.NamedValue) bool { return arg.Name != "" }) ||
@@ -65,7 +67,7 @@ func (c *scriptConn) Bind(query string, args []driver.NamedValue) (Bound, bool) 
 
 func (c *scriptConn) ExecBound(ctx context.Context, before []string, b Bound) (driver.Result, error) {
 	c.bound = c.bound.with(b.leaves)
-	result, err := c.execScript(ctx, slices.Concat(before, b.statements), b.args)
+	result, err := c.execScript(ctx, slices.Concat(before, b.setup, []string{string(b.body)}), b.args)
 	c.kept.settle(b.uses, err)
 	if err != nil {
 		c.Unbind(ctx)

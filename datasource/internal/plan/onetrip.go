@@ -69,12 +69,13 @@ func mayBeStored(c sqlparse.Call) bool { return c.Schema != "" || !containsFold(
 func summarizes(t Target) bool { return len(t.Table.Triggers) == 0 }
 
 func (p Plan) imageWhere(t Target, condition string) string {
-	d, head := p.Dialect, "SELECT "
+	d := p.Dialect
+	head := append(make([]byte, 0, 2048), "SELECT "...)
 	if summarizes(t) {
-		head = "SELECT " + dialect.MySQLSummary + ", "
+		head = append(head, dialect.MySQLSummary+", "...)
 	}
-	return head + image.UnnamedList(d.ID(), image.SharedColumns(t.Table)) + " FROM " + t.Table.Quoted(d.ID()) +
-		" WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
+	head = image.AppendUnnamed(head, d.ID(), t.Table)
+	return string(head) + " WHERE " + condition + d.NoLimit() + d.ForUpdate(dialect.LockValues, "")
 }
 
 // namingKey returns the equalities by which WHERE names a few rows in a unique index, before and after the statement.

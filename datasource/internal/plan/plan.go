@@ -74,7 +74,7 @@ type Input struct {
 	// Args are the arguments by position.
 	Args []any
 	// Relations has an entry for each of Names(Statement), and for the table beneath a view.
-	Relations map[Name]Relation
+	Relations Relations
 	// LocksOnly marks work that respects global locks, but is never undone.
 	LocksOnly bool
 }

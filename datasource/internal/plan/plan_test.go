@@ -2,6 +2,7 @@ package plan_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -62,11 +63,14 @@ func describe(in plan.Input, query string) (_ string, err error) {
 		return "", err
 	}
 	all := relations(in.Dialect.ID())
-	in.Relations = map[plan.Name]plan.Relation{}
-	for _, name := range plan.Names(in.Statement) {
-		if in.Relations[name] = all[name.Table]; name.Table == "shelf" {
-			in.Relations[plan.Name{Table: "stock"}] = all["stock"]
-		}
+	names := plan.Names(in.Statement)
+	if slices.Contains(names, plan.Name{Table: "shelf"}) {
+		names = append(names, plan.Name{Table: "stock"})
+	}
+	for _, name := range names {
+		r := all[name.Table]
+		r.Name = name
+		in.Relations = append(in.Relations, r)
 	}
 	p, err := plan.New(in)
 	if err != nil {

@@ -1,6 +1,8 @@
 package plan
 
 import (
+	"strings"
+
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
@@ -17,6 +19,8 @@ func (in Input) Given(v sqlparse.Value) any {
 // Builder assembles a statement from clauses of the planned one.
 type Builder struct {
 	dialect.Statement
+	// text is the memory of Statement.SQL.
+	text strings.Builder
 	args []any
 }
 
@@ -25,7 +29,8 @@ func (in Input) Build() *Builder { return &Builder{args: in.Args} }
 
 // Text appends SQL with its own arguments.
 func (b *Builder) Text(sql string, args ...any) *Builder {
-	b.SQL += sql
+	b.text.WriteString(sql)
+	b.SQL = b.text.String()
 	b.Args = append(b.Args, args...)
 	return b
 }
@@ -33,7 +38,7 @@ func (b *Builder) Text(sql string, args ...any) *Builder {
 // Clause appends a clause behind its keyword, unless it is absent.
 func (b *Builder) Clause(keyword string, e sqlparse.Expr) *Builder {
 	if e.SQL != "" {
-		b.SQL += keyword + e.SQL
+		b.Text(keyword).Text(e.SQL)
 		for _, i := range e.Params {
 			b.Args = append(b.Args, b.args[i])
 		}
@@ -49,7 +54,10 @@ func (p Plan) Matching(t Target, columns []schema.Column) *Builder {
 		b.Clause("WITH ", j.With).Text(" SELECT " + d.SelectList(t.Statement.Qualifier(), columns))
 		b.Clause(" FROM ", j.From).Clause(" WHERE ", st.Where)
 	} else {
-		b.Text("SELECT " + d.SelectList("", columns) + " FROM " + d.QuoteTable(t.Named().Schema, st.Table))
+		const clauses = 256 // about what follows the list
+		list := d.SelectList("", columns)
+		b.text.Grow(len(list) + clauses)
+		b.Text("SELECT ").Text(list).Text(" FROM ").Text(d.QuoteTable(t.Named().Schema, st.Table))
 		if st.Alias != "" {
 			b.Text(" AS " + d.Quote(st.Alias))
 		}

@@ -15,12 +15,26 @@ type Name struct{ Schema, Table string }
 
 // Relation is what the catalogue says about a Name.
 type Relation struct {
+	Name  Name
 	Table *schema.Table
 	// Temporary tables belong to the session: neither other transactions nor phase two see their rows.
 	Temporary bool
 	// Err says why the name is not that of a usable table. If it is an updatable view of one table, View describes it.
 	Err  error
 	View *sqlparse.View
+}
+
+// Relations is a list, since a statement names few.
+type Relations []Relation
+
+// named returns the zero Relation for a name that is not among them.
+func (all Relations) named(schemaName, table string) Relation {
+	for _, r := range all {
+		if r.Name == (Name{schemaName, table}) {
+			return r
+		}
+	}
+	return Relation{}
 }
 
 // Target is a table whose rows a statement changes or locks.
@@ -123,7 +137,7 @@ func (in Input) assignedTables() ([]*sqlparse.Statement, error) {
 	for i, column := range st.Set {
 		var unknown error
 		owner := slices.IndexFunc(tables, func(t *sqlparse.Statement) (has bool) {
-			if r := in.Relations[Name{t.Schema, t.Table}]; r.Err != nil {
+			if r := in.Relations.named(t.Schema, t.Table); r.Err != nil {
 				unknown = r.Err
 			} else {
 				_, has = r.Table.Column(column)
@@ -144,7 +158,7 @@ func (in Input) target(st *sqlparse.Statement) (Target, error) {
 	if err := in.Dialect.CheckSchema(st.Schema, st.Table); err != nil {
 		return Target{}, err
 	}
-	r := in.Relations[Name{st.Schema, st.Table}]
+	r := in.Relations.named(st.Schema, st.Table)
 	if r.View == nil || st != in.Statement || st.Joined != nil || st.Wrapped != nil || st.Head != "" && st.Conflict != 0 {
 		return Target{Table: r.Table, Statement: st}, r.Err
 	}

@@ -34,7 +34,11 @@ func (w *Watch) Hold(xid, keys string) {
 		h.keys.Age()
 		h.bytes = 0
 	}
-	h.keys.Put(xid, append(h.keys.Get(xid), keys))
+	held := h.keys.Get(xid)
+	if len(held) == 0 || held[len(held)-1] != keys { // a registration often repeats its reservation
+		held = append(held, keys)
+	}
+	h.keys.Put(xid, held)
 	h.bytes += len(xid) + len(keys)
 }
 

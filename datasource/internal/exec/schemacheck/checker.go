@@ -41,8 +41,8 @@ type Checker struct {
 type verifiedTable struct {
 	table *schema.Table
 	need  meta.Need
-	// release ends the table cache's reliance on the lock.
-	release func()
+	// probe is acquired: the table cache relies on the lock.
+	probe meta.Probe
 }
 
 // Checker returns that of a new transaction.
@@ -101,7 +101,8 @@ func (c *Checker) rely(table *schema.Table, need meta.Need, probe meta.Probe) {
 	if i := slices.IndexFunc(c.verified, func(v verifiedTable) bool { return v.table == table }); i >= 0 {
 		c.verified[i].need = max(need, c.verified[i].need)
 	} else {
-		c.verified = append(c.verified, verifiedTable{table, need, probe.Hold()})
+		probe.Acquire()
+		c.verified = append(c.verified, verifiedTable{table, need, probe})
 	}
 	c.passed++
 	// Without a pipeline this may be Galera, whose DDL does not wait for locks, or a wrapper that traces every statement.
@@ -117,7 +118,7 @@ func (c *Checker) Passed() int { return c.passed }
 // them too.
 func (c *Checker) Forget() {
 	for _, v := range c.verified {
-		v.release()
+		v.probe.Release()
 	}
 	c.verified = nil
 }

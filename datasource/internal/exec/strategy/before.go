@@ -144,6 +144,10 @@ func without(table *schema.Table, rows, others image.Image) (image.Image, error)
 }
 
 func distinct(table *schema.Table, rows image.Image) (image.Image, error) {
+	if len(rows.Rows) == 1 {
+		_, err := rows.Rows[0].Key(table)
+		return rows, err
+	}
 	return without(table, rows, image.Image{})
 }
 

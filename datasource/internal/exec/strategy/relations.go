@@ -11,28 +11,29 @@ import (
 )
 
 // resolve looks up the relations that the statement's plan depends on.
-func (s *Step) resolve(ctx context.Context) (map[plan.Name]plan.Relation, error) {
+func (s *Step) resolve(ctx context.Context) (plan.Relations, error) {
 	names := plan.Names(s.Statement)
-	relations := make(map[plan.Name]plan.Relation, len(names))
+	relations := make(plan.Relations, 0, len(names))
 	for _, name := range names {
 		r, err := s.relation(ctx, name)
 		if err == nil && len(names) == 1 && errors.Is(r.Err, meta.ErrNotATable) {
 			r.View, err = s.view(ctx, name)
-			if r.View != nil {
-				base := plan.Name{Schema: r.View.Schema, Table: r.View.Table}
-				relations[base], err = s.relation(ctx, base)
-			}
 		}
 		if err != nil {
 			return nil, err
 		}
-		relations[name] = r
+		relations = append(relations, r)
+		if r.View != nil {
+			base, err := s.relation(ctx, plan.Name{Schema: r.View.Schema, Table: r.View.Table})
+			return append(relations, base), err
+		}
 	}
 	return relations, nil
 }
 
 // relation leaves it to the planner whether an unusable table matters: a join may only read it.
 func (s *Step) relation(ctx context.Context, name plan.Name) (r plan.Relation, err error) {
+	r.Name = name
 	if s.Session.HasTemporary() {
 		r.Temporary, err = s.dialect.IsTemporary(ctx, s.Session, name.Schema, name.Table)
 		if err != nil || r.Temporary {
