@@ -56,7 +56,8 @@ func (l *Log) findAbsent(ctx context.Context, s dialect.Session, batch []*deleti
 	if len(batch) == 1 || !slices.ContainsFunc(batch, old) {
 		return
 	}
-	rows, err := l.lockRows(ctx, s, "branch_id", keysOf(batch))
+	// For the key alone, InnoDB would scan and lock ix_log_created, and so deadlock with rollbacks. That index lacks the status.
+	rows, err := l.lockRows(ctx, s, "branch_id, log_status", keysOf(batch))
 	if err != nil {
 		return // a report must not fail a commit
 	}

@@ -30,17 +30,23 @@ func TestOnlyAnExpectedRecordIsMissed(t *testing.T) {
 	})
 }
 
-func testMissing(t *testing.T, d dialect.Dialect, opener driver.DriverContext, dsn string) {
+func openLog(t *testing.T, d dialect.Dialect, opener driver.DriverContext, dsn string) (*Log, *sidepool.Pool) {
 	ctx := t.Context()
 	connector, err := opener.OpenConnector(dsn)
 	require.NoError(t, err)
 	pool := sidepool.New(connector, d, sidepool.Options{})
-	defer pool.Close()
+	t.Cleanup(func() { pool.Close() })
 	require.NoError(t, Create(ctx, pool.DB, d.ID()))
 	require.NoError(t, pool.Do(ctx, func(s *sidepool.Session) error { _, err := d.Open(ctx, s, "db"); return err }))
 	l, err := Open(ctx, pool, d, Options{Compressor: "zip"})
 	require.NoError(t, err)
-	defer l.Close()
+	t.Cleanup(l.Close)
+	return l, pool
+}
+
+func testMissing(t *testing.T, d dialect.Dialect, opener driver.DriverContext, dsn string) {
+	ctx := t.Context()
+	l, pool := openLog(t, d, opener, dsn)
 	key := Key{XID: "x", BranchID: 1}
 	insert := func() {
 		require.NoError(t, pool.Do(ctx, func(s *sidepool.Session) error { return l.insertTombstone(ctx, s, key) }))
