@@ -62,6 +62,24 @@ func TestAKeptStatementMeansWhatANewOneWould(t *testing.T) {
 	})
 }
 
+func TestAnArgumentDoesNotAffectLaterExecutions(t *testing.T) {
+	const date, dateAndTime = "2026-01-02", "2026-01-02 03:04:05.678"
+	onNotes(t, "", func(t *testing.T, n *notes) {
+		for _, c := range []struct{ value, earlier, later, want string }{
+			{"JSON_OBJECT('name', ?)", "张三"[:5], "张三", `{"name": "张三"}`},
+			{"JSON_ARRAY(?)", "张三"[:5], "张三", `["张三"]`},
+			{"CONCAT(?, '!')", "张三"[:5], "张三", "张三!"},
+			{"? + INTERVAL 1 DAY", dateAndTime, date, "2026-01-03"},
+			{"COALESCE(?, CURRENT_DATE)", dateAndTime, date, date},
+			{"CASE WHEN id = 1 THEN ? ELSE CURRENT_DATE END", dateAndTime, date, date},
+		} {
+			update := "UPDATE note SET body = " + c.value + " WHERE id = 1"
+			n.local(func(tx *sql.Tx) { _, _ = tx.Exec(update, c.earlier) }) // some servers reject invalid UTF-8
+			assert.Equal(t, c.want, n.once(update, c.later), c.value)
+		}
+	})
+}
+
 func TestAKeptStatementMayBeGone(t *testing.T) {
 	onNotes(t, "", func(t *testing.T, n *notes) {
 		n.once(updateNote, "订")

@@ -22,6 +22,8 @@ type innerConn struct {
 	prefersPrepared bool
 	// textRounds means that the results of a text may be less exact than those of a prepared statement.
 	textRounds bool
+	// statefulStatements means that arguments may affect later executions of a prepared statement.
+	statefulStatements bool
 	// running is the application's prepared statement that is being executed, if any.
 	running *stmt
 	// mode holds the pgx.QueryExecMode of the application's last text, if it had one.
@@ -188,23 +190,26 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 }
 
 // prepare returns a statement and its key in the cache. That includes the types of the arguments, because a server may
-// convert them to those of an earlier execution.
-func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, err error) {
+// convert them to those of an earlier execution. The key is empty if the statement must not be used again.
+func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
 	kinds := make([]byte, len(args))
 	for i, arg := range args {
 		kinds[i] = byte(reflect.ValueOf(arg.Value).Kind())
 	}
 	key = string(kinds) + query
-	s, cached := c.prepared.Take(key)
-	if !cached {
-		s, err = wrap.Prepare(ctx, c.conn, query)
+	if s, cached := c.prepared.Take(key); cached {
+		return s, key, nil
 	}
+	if c.statefulStatements && !pipeline.MayKeep(query, values(args)) {
+		key = ""
+	}
+	s, err := wrap.Prepare(ctx, c.conn, query)
 	return s, key, err
 }
 
-// putBack caches a statement unless it has failed. Close fails only if the connection is gone, which its next use shows.
+// putBack caches a statement unless it has failed or has no key. Close fails only if the connection is gone, which its next use shows.
 func (c *innerConn) putBack(key string, s driver.Stmt, failure error) {
-	if failure != nil {
+	if failure != nil || key == "" {
 		_ = s.Close()
 	} else if evicted, ok := c.prepared.Put(key, s); ok {
 		_ = evicted.Close()

@@ -202,7 +202,7 @@ func (r *Resource) connect(ctx context.Context) (_ *conn, err error) {
 	caps := r.source.Dialect.Capabilities()
 	inner := &innerConn{
 		physical: &physical{conn: absent{}}, checkout: checkout{res: r, bound: map[*stmt]struct{}{}},
-		prefersPrepared: caps.Embedded, textRounds: caps.TextRounds,
+		prefersPrepared: caps.Embedded, textRounds: caps.TextRounds, statefulStatements: caps.StatefulStatements,
 	}
 	r.source.Watch.Open.Add(1)
 	if r.conns == nil {

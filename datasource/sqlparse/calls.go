@@ -38,17 +38,24 @@ func (s *source) calls() (all []Call) {
 		if !ok || !s.punct(i+1, '(') || s.tokens[i].kind == tokenWord && notCalled[strings.ToLower(name)] && !s.punct(i-1, '.') {
 			continue
 		}
-		call, before := Call{Name: name}, i-1
-		if s.punct(before, '.') {
+		call := Call{Name: name}
+		if s.punct(i-1, '.') {
 			call.Schema, _ = s.name(i - 2)
-			before = i - 3
 		}
-		if s.word(before, "INTO") || s.word(before, "INSERT") || s.word(before, "REPLACE") || s.word(before, "IGNORE") || s.word(before, "AS") {
-			continue
+		if !s.listsColumns(i) {
+			all = append(all, call)
 		}
-		all = append(all, call)
 	}
 	return all
+}
+
+// listsColumns reports whether the name at token i, which a parenthesis follows, is the table of an INSERT or an alias.
+func (s *source) listsColumns(i int) bool {
+	before := i - 1
+	if s.punct(before, '.') {
+		before = i - 3
+	}
+	return s.word(before, "INTO") || s.word(before, "INSERT") || s.word(before, "REPLACE") || s.word(before, "IGNORE") || s.word(before, "AS")
 }
 
 // writeWords begin the statements by which the body of a function changes rows, or hides what

@@ -75,6 +75,8 @@ type Capabilities struct {
 	CountChecks bool
 	// TextRounds means that only prepared statements return all digits of a floating-point number.
 	TextRounds bool
+	// StatefulStatements means that the arguments of a prepared statement may affect its later executions.
+	StatefulStatements bool
 	// Embedded means that there is no server: parsing costs more than executing, and the driver splits
 	// multi-statement texts, of which it returns the last result.
 	Embedded bool

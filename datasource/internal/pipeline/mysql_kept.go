@@ -5,9 +5,11 @@ import (
 	"reflect"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
+	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // maxKept bounds the statements that one session keeps prepared.
@@ -74,12 +76,21 @@ func (k *keptStatements) sessionCheck() string {
 	return "@qiao_settings = " + parseSettings
 }
 
-// take finds a slot for a statement, unless the earlier statements of its text have all. settle must follow the text.
+// MayKeep reports whether a prepared statement that runs with args is still as good as a new one for arguments of the same types.
+func MayKeep(query string, args []any) bool {
+	hasText := strings.IndexByte(typesOf(args), byte(reflect.String)) >= 0
+	return !hasText || sqlparse.IsReusable(query)
+}
+
+// take finds a slot for a statement that may be kept, unless the earlier statements of its text have all. settle must follow the text.
 func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use keptUse, ok bool) {
 	use.key = keptKey{query, typesOf(args)}
 	use.slot = slices.IndexFunc(k.slots, func(s keptSlot) bool { return s.key == use.key })
 	use.prepared = use.slot >= 0
 	if !use.prepared {
+		if !MayKeep(query, args) {
+			return use, false
+		}
 		use.slot = k.freeSlot()
 		if use.slot < 0 || slices.ContainsFunc(earlier, func(e keptUse) bool { return e.slot == use.slot }) {
 			return use, false

@@ -45,7 +45,7 @@ func New(parser sqlparse.Parser) (*Dialect, error) {
 		Codec: dialect.Codec{Dialect: schema.MySQL}, parser: parser, tables: meta.New(schema.MySQL),
 		caps: dialect.Capabilities{
 			RowLocks: true, ScanLocks: true, LateErrors: true, XA: true, MultiTableWrites: true, CountsChanged: true,
-			AutoIncrement: true, Pipelining: true, TextRounds: true, MaxKeys: 300,
+			AutoIncrement: true, Pipelining: true, TextRounds: true, StatefulStatements: true, MaxKeys: 300,
 		},
 	}, nil
 }

@@ -1,0 +1,52 @@
+package sqlparse
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/datasource/schema"
+)
+
+var (
+	// typingWords belong to expressions whose type MySQL derives from the values of placeholders.
+	typingWords = strings.Fields("CASE EXCEPT INTERSECT INTERVAL UNION")
+	// statelessCalls may stand before a parenthesis with placeholders: keywords, and a function that takes only texts.
+	statelessCalls = strings.Fields("AND CONCAT EXISTS FROM IN JOIN NOT ON OR ROW SELECT VALUE VALUES WHERE")
+)
+
+// IsReusable reports whether a prepared statement of MySQL or MariaDB is unaffected by the texts that were its earlier
+// arguments. That holds for assignments, comparisons and arithmetic. In other expressions MySQL keeps the type that it has
+// found in a text, and MariaDB's JSON functions return NULL ever after one was invalid.
+func IsReusable(sql string) bool {
+	for _, mode := range modesFor(schema.MySQL, sql) {
+		s, err := scanAll(mysql[mode], sql)
+		if err != nil || s.mayKeepState() {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *source) mayKeepState() bool {
+	// inCall says for each open parenthesis whether it is within the arguments of a function.
+	inCall := []bool{false}
+	for i, t := range s.tokens {
+		inCall = inCall[:t.depth+1]
+		switch {
+		case s.isOneOf(i, typingWords), t.kind == tokenParam && inCall[t.depth]:
+			return true
+		case s.punct(i, '('):
+			inCall = append(inCall, inCall[t.depth] || s.isStatefulCall(i-1))
+		}
+	}
+	return false
+}
+
+func (s *source) isStatefulCall(i int) bool {
+	_, named := s.name(i)
+	return named && !s.listsColumns(i) && !s.isOneOf(i, statelessCalls)
+}
+
+func (s *source) isOneOf(i int, keywords []string) bool {
+	return slices.ContainsFunc(keywords, func(keyword string) bool { return s.word(i, keyword) })
+}
