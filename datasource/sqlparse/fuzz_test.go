@@ -54,7 +54,7 @@ func FuzzParse(f *testing.F) {
 
 // Each statement of a text is one, and has all of its words.
 func FuzzSplit(f *testing.F) {
-	for _, seed := range []string{"SELECT ';' /* ; */; -- ;\n;UPDATE t SET a = \"x;\"; ", "SELECT 'C:\\'; DELETE FROM t", "a;;b", "DO $$;$$; SELECT 1"} {
+	for _, seed := range []string{"SELECT ';' /* ; */; -- ;\n;UPDATE t SET a = \"x;\"; ", "SELECT 'C:\\'; DELETE FROM t", "a;;b", "--#", "DO $$;$$; SELECT 1"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {

@@ -20,6 +20,9 @@ func Split(d schema.Dialect, mode Mode, sql string) ([]string, error) {
 		if i < len(s.tokens) && !s.punct(i, ';') {
 			continue
 		}
+		if s.punct(i-2, '-') && s.punct(i-1, '-') { // without the text behind them, they would turn into a comment
+			return nil, s.syntaxAt(s.tokens[i-2].start, "a statement ends with --, which begins a comment only before a blank")
+		}
 		if begin < i {
 			statements = append(statements, s.textOf(begin, i))
 		}
