@@ -3,7 +3,6 @@ package sqlparse
 import (
 	"errors"
 	"regexp"
-	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -140,7 +139,7 @@ func (s *source) writesAt(i int) bool {
 	case s.punct(i+1, '('): // REPLACE() is a function of texts, but MySQL updates joins in parentheses
 		return s.updatesJoins && s.word(i, "UPDATE")
 	}
-	return slices.ContainsFunc(writeWords, func(word string) bool { return s.word(i, word) })
+	return s.isOneOf(i, writeWords)
 }
 
 // endsSettings reports whether token i is the FOR of MariaDB's SET STATEMENT … FOR, which a statement follows.

@@ -1,7 +1,6 @@
 package sqlparse
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -15,8 +14,9 @@ var (
 )
 
 // IsReusable reports whether a prepared statement of MySQL or MariaDB is unaffected by the texts that were its earlier
-// arguments. That holds for assignments, comparisons and arithmetic. In other expressions MySQL keeps the type that it has
-// found in a text, and MariaDB's JSON functions return NULL ever after one was invalid.
+// arguments. That holds for assignments, comparisons and arithmetic on numbers; the text does not show arithmetic on a date
+// column, which passes too. In other expressions MySQL keeps the type that it has found in a text, and MariaDB's JSON
+// functions return NULL ever after one was invalid.
 func IsReusable(sql string) bool {
 	for _, mode := range modesFor(schema.MySQL, sql) {
 		s, err := scanAll(mysql[mode], sql)
@@ -45,8 +45,4 @@ func (s *source) mayKeepState() bool {
 func (s *source) isStatefulCall(i int) bool {
 	_, named := s.name(i)
 	return named && !s.listsColumns(i) && !s.isOneOf(i, statelessCalls)
-}
-
-func (s *source) isOneOf(i int, keywords []string) bool {
-	return slices.ContainsFunc(keywords, func(keyword string) bool { return s.word(i, keyword) })
 }

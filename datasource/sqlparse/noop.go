@@ -1,8 +1,6 @@
 package sqlparse
 
 import (
-	"slices"
-
 	"github.com/qiao-tx/qiao/datasource/schema"
 )
 
@@ -20,7 +18,7 @@ func AssignsNothing(d schema.Dialect, sql string) bool {
 		i += 4
 		if !s.punct(i, ',') {
 			ends := []string{"WHERE", "ORDER", "LIMIT", "RETURNING"}
-			return i == len(s.tokens) || s.punct(i, ';') || slices.ContainsFunc(ends, func(word string) bool { return s.word(i, word) })
+			return i == len(s.tokens) || s.punct(i, ';') || s.isOneOf(i, ends)
 		}
 	}
 	return false

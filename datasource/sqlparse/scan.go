@@ -2,6 +2,7 @@ package sqlparse
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -295,6 +296,11 @@ func (s *source) word(i int, keywords ...string) bool {
 		}
 	}
 	return true
+}
+
+// isOneOf reports whether token i is any of these keywords.
+func (s *source) isOneOf(i int, keywords []string) bool {
+	return slices.ContainsFunc(keywords, func(keyword string) bool { return s.word(i, keyword) })
 }
 
 // name is the identifier that token i holds, without its quotes.
