@@ -86,6 +86,25 @@ func TestInsertsWithoutAKey(t *testing.T) {
 	})
 }
 
+// The search for the skipped row has no key to select.
+func TestSkippedInsertWithoutAKey(t *testing.T) {
+	e := onPostgres(t, settings{}, "CREATE TABLE tagged (n INT UNIQUE)", "INSERT INTO tagged VALUES (1)")
+	for _, conflict := range []string{"DO NOTHING", "(n) DO NOTHING RETURNING n"} {
+		ctx, x := e.global()
+		tx, err := e.db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		for _, due := range []struct{ value, inserted int64 }{{1, 0}, {2, 1}, {1, 0}, {2, 0}} {
+			result, err := tx.Exec("INSERT INTO tagged VALUES ($1) ON CONFLICT "+conflict, due.value)
+			require.NoError(t, err, conflict)
+			n, _ := result.RowsAffected()
+			assert.Equal(t, due.inserted, n, conflict)
+		}
+		require.NoError(t, tx.Commit())
+		e.tc.rollback(x)
+		assert.Equal(t, "1\n", e.dump("SELECT n FROM tagged"))
+	}
+}
+
 func TestEqualRowsOfConcurrentTransactions(t *testing.T) {
 	onEachServer(t, settings{}, paid[:1], func(t *testing.T, e *env) {
 		const insert = "INSERT INTO paid (acct) VALUES (1), (1)"

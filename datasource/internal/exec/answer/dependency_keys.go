@@ -78,9 +78,13 @@ func (d *dependency) search(ctx context.Context, read reader, names []plan.Confl
 	s := d.step
 	table := d.target.Table
 	columns := rowread.KeyColumns(table)
+	list := "1"
+	if len(columns) > 0 {
+		list = s.Session.Dialect.SelectList("", columns)
+	}
 	exist = map[int]bool{}
 	for chunk := range slices.Chunk(names, strategy.SearchesPerQuery) {
-		values, err := read.query(ctx, strategy.SearchQuery(s.Session.Dialect, table, chunk, cmp.Or(s.Session.Dialect.SelectList("", columns), "1"), read.lock(ctx)))
+		values, err := read.query(ctx, strategy.SearchQuery(s.Session.Dialect, table, chunk, list, read.lock(ctx)))
 		if err != nil {
 			return found, nil, err
 		}
