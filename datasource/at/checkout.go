@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
@@ -42,7 +43,13 @@ func (c *innerConn) dial(ctx context.Context) (*physical, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &physical{conn: raw, pgx: ofPgx(raw), tracesQueriesOnly: tracesQueriesOnly(raw), opener: c}, nil
+	p := &physical{conn: raw, pgx: ofPgx(raw), opener: c}
+	if p.pgx != nil {
+		config := p.pgx.Config()
+		p.tracesQueriesOnly = tracesQueriesOnly(config.Tracer)
+		p.readsText = pipeline.ReadsText(config)
+	}
+	return p, nil
 }
 
 // attach sees to it that there is a physical connection.

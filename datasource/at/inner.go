@@ -105,6 +105,9 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 		result.Summary, err = c.exec(ctx, cmd.SQL, args)
 		return result, err
 	}
+	if c.readsText && c.running != nil && c.running.text() != cmd.SQL {
+		args = inBinary(args)
+	}
 	// What the application has prepared stays so when it is rewritten, but only if need be: behind a pooler, a later
 	// transaction would not find the cached statement.
 	rows, err := c.query(ctx, cmd.SQL, args, c.prefersPrepared || c.running != nil && c.textRounds)

@@ -58,6 +58,11 @@ func (c *innerConn) withMode(args []driver.NamedValue) []driver.NamedValue {
 	return slices.Concat(c.mode, args)
 }
 
+// inBinary makes pgx read the results of a text as it would those of a prepared statement.
+func inBinary(args []driver.NamedValue) []driver.NamedValue {
+	return slices.Insert(args, 0, driver.NamedValue{Ordinal: 1, Value: pgx.QueryExecModeDescribeExec})
+}
+
 // withPgxTypes lets the rows be scanned as pgx's own are.
 func (c *innerConn) withPgxTypes(rows *wrap.KeptRows) driver.Rows {
 	if c.pgx == nil {
@@ -73,13 +78,8 @@ func (c *innerConn) withPgxTypes(rows *wrap.KeptRows) driver.Rows {
 	})
 }
 
-// tracesQueriesOnly reports whether pgx has a tracer that would miss the application's statements in a batch.
-func tracesQueriesOnly(conn driver.Conn) bool {
-	own := ofPgx(conn)
-	if own == nil {
-		return false
-	}
-	tracer := own.Config().Tracer
+// tracesQueriesOnly reports whether a tracer would miss the application's statements in a batch.
+func tracesQueriesOnly(tracer pgx.QueryTracer) bool {
 	_, batches := tracer.(pgx.BatchTracer)
 	return tracer != nil && !batches
 }

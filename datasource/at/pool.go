@@ -22,6 +22,8 @@ type physical struct {
 	pgx *pgx.Conn
 	// tracesQueriesOnly means that its tracer would miss the statements of a batch.
 	tracesQueriesOnly bool
+	// readsText means that it reads only the results of prepared statements in binary.
+	readsText bool
 	// prepared saves the round trip of preparing, for drivers that take no text with arguments.
 	prepared lru.Cache[driver.Stmt]
 	// opener is the connection of database/sql that has opened it. It is closed with that one, so that the lifetimes set

@@ -168,6 +168,29 @@ func TestNoPreparedStatementOutlivesThatOfTheProgram(t *testing.T) {
 	assert.Zero(t, n)
 }
 
+// pgx reads the results of a prepared statement in binary, whatever its mode.
+func TestPreparedStatementReturnsAllDigitsOnPostgreSQL(t *testing.T) {
+	for _, mode := range []string{"exec", "simple_protocol"} {
+		e := onPostgres(t, settings{urlSuffix: "&extra_float_digits=-5&default_query_exec_mode=" + mode},
+			"CREATE TABLE reading (id INT PRIMARY KEY, value FLOAT4)", "INSERT INTO reading VALUES (1, 1234567)")
+		for _, text := range []string{
+			"SELECT value FROM reading WHERE id = $1 FOR UPDATE",
+			"UPDATE reading SET value = value WHERE id = $1 RETURNING value",
+			"WITH gone AS (DELETE FROM reading WHERE id = $1 RETURNING value) SELECT value FROM gone",
+			"DELETE FROM reading WHERE id = $1 RETURNING value",
+		} {
+			ctx, x := e.global()
+			stmt, err := e.db.PrepareContext(ctx, text)
+			require.NoError(t, err)
+			var value float64
+			require.NoError(t, stmt.QueryRowContext(ctx, 1).Scan(&value))
+			require.NoError(t, stmt.Close())
+			assert.Equal(t, 1234567.0, value, "%s: %s", mode, text)
+			e.tc.rollback(x)
+		}
+	}
+}
+
 func TestWorkThatIsNeverUndoneNeedsNoFurtherPrivilege(t *testing.T) {
 	ddl := []string{"CREATE TABLE events (n INT)", "CREATE TABLE codes (n INT NOT NULL UNIQUE)"}
 	onEachDatabase(t, settings{}, ddl, func(t *testing.T, e *env) {

@@ -65,7 +65,7 @@ func (c *Conn) executeBatch(ctx context.Context, scope exec.Scope, queued []*pgx
 			return nil, err
 		}
 	}
-	co.mode, co.formats = nil, nil // a batch has neither
+	co.callOptions = callOptions{}
 	results, err := co.exec.ExecuteBatch(ctx, scope, co.running)
 	if co.conn == nil { // a wait for global locks has failed
 		results = nil

@@ -39,13 +39,20 @@ type checkout struct {
 	// pinned means that the application would notice another connection.
 	pinned bool
 
-	// running are the requests of the latest protected call; mode and formats are its options, if it had any.
+	// running are the requests of the latest protected call.
 	running []exec.Request
-	mode    []any
-	formats any
+	callOptions
 	// call returns the context of the current call in an explicit transaction. The executor begins and ends
 	// transactions with the context of Begin, as database/sql means it and pgx does not.
 	call func() context.Context
+}
+
+// callOptions say how pgx would run a single statement. A batch has none.
+type callOptions struct {
+	mode    []any
+	formats any
+	// preparedName is set if the statement is prepared, and pgx would read the results of its text otherwise.
+	preparedName string
 }
 
 var _ exec.Pooled = (*checkout)(nil)

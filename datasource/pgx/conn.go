@@ -117,7 +117,7 @@ func (c *Conn) bindXID(args []any) []any {
 // request does what pgx does with leading arguments that are options, and with the name of a prepared statement.
 func (c *Conn) request(ctx context.Context, sql string, args []any, query bool) (r exec.Request, err error) {
 	co := &c.checkout
-	co.mode, co.formats = nil, nil
+	co.callOptions = callOptions{}
 	var rewriter pgx.QueryRewriter
 options:
 	for ; len(args) > 0; args = args[1:] {
@@ -140,6 +140,9 @@ options:
 	}
 	if r.SQL, err = co.textOf(ctx, r.SQL, true); err == nil && r.SQL != sql {
 		_, err = co.exec.Enter(ctx, r.SQL)
+	}
+	if _, prepared := co.session.prepared[sql]; prepared && co.pool.readsText {
+		co.preparedName = sql
 	}
 	return r, err
 }

@@ -39,7 +39,7 @@ func (c *Conn) CopyFrom(ctx context.Context, table pgx.Identifier, columns []str
 	if err != nil {
 		return 0, err
 	}
-	co.running, co.mode, co.formats = nil, nil, nil
+	co.running, co.callOptions = nil, callOptions{}
 	for chunk := range slices.Chunk(rows, maxCopyArgs/len(columns)) {
 		// COPY writes the given values to identity columns too.
 		insert := fmt.Sprintf("INSERT INTO %s (%s) OVERRIDING SYSTEM VALUE VALUES %s", name, list, placeholders(len(chunk), len(columns)))

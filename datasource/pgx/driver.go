@@ -48,6 +48,13 @@ func (co *checkout) Run(ctx context.Context, cmd exec.Command) (exec.Result, err
 		}
 		args = slices.Insert(args, 0, formats)
 	}
+	switch {
+	case co.preparedName == "":
+	case co.session.prepared[co.preparedName] == cmd.SQL:
+		cmd.SQL = co.preparedName
+	default:
+		args = slices.Insert(args, 0, any(pgx.QueryExecModeDescribeExec))
+	}
 	rows, err := co.conn.Query(ctx, cmd.SQL, args...)
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err

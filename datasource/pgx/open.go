@@ -24,6 +24,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/rm"
 )
 
@@ -60,6 +61,7 @@ func OpenWithConfig(ctx context.Context, c rm.Coordinator, cfg datasource.Config
 	}
 	//lint:ignore SA1019 pgxpool still calls BeforeAcquire
 	p := &Pool{inner: inner, hasAcquireHook: config.PrepareConn != nil || config.BeforeAcquire != nil}
+	p.readsText = pipeline.ReadsText(config.ConnConfig)
 	if _, tracesBatches := config.ConnConfig.Tracer.(pgx.BatchTracer); !tracesBatches {
 		p.queryTracer = config.ConnConfig.Tracer
 	}

@@ -26,6 +26,8 @@ type Pool struct {
 	hasAcquireHook bool
 	// queryTracer is the tracer if it would miss statements that AT pipelines.
 	queryTracer pgx.QueryTracer
+	// readsText means that pgx reads only the results of prepared statements in binary.
+	readsText bool
 }
 
 // Close waits until all connections are released, closes them, and ends phase two in this process.

@@ -216,6 +216,29 @@ func TestDefaultExecModes(t *testing.T) {
 	}
 }
 
+// pgx reads the results of a prepared statement in binary, whatever its mode.
+func TestPreparedStatementReturnsAllDigits(t *testing.T) {
+	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+		s := newShop(t, datasource.Config{}, func(c *pgxpool.Config) {
+			c.ConnConfig.DefaultQueryExecMode = mode
+			c.ConnConfig.RuntimeParams["extra_float_digits"] = "-5"
+		})
+		s.likePgx(mode.String(), func(ctx context.Context, db querier, see func(...any)) {
+			see(pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error {
+				const read = "SELECT 1234567::float4 FROM item WHERE id = $1"
+				for i, text := range []string{read, read + " FOR UPDATE", take + " RETURNING 1234567::float4"} {
+					for _, name := range []string{fmt.Sprint("s", i), text} {
+						var value float32
+						s.ok(tx.Prepare(ctx, name, text))
+						see(tx.QueryRow(ctx, name, 1).Scan(&value), value)
+					}
+				}
+				return nil
+			}))
+		})
+	}
+}
+
 func TestSettings(t *testing.T) {
 	s, ctx := newShop(t, datasource.Config{Strict: datasource.StrictRefuse}, nil), t.Context()
 	var b pgx.Batch

@@ -13,6 +13,12 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
+// ReadsText reports whether pgx reads results as text unless their statement is prepared. The server may round
+// floating-point numbers then. pgx.QueryExecModeDescribeExec avoids that, and leaves no statement behind.
+func ReadsText(config *pgx.ConnConfig) bool {
+	return config.DefaultQueryExecMode == pgx.QueryExecModeExec || config.DefaultQueryExecMode == pgx.QueryExecModeSimpleProtocol
+}
+
 // Pgx is a Pipeline by pgx's batches.
 type Pgx struct{ *pgx.Conn }
 
