@@ -78,8 +78,9 @@ var forms = []form{
 	{mySQL, 2, deletes, "DELETE {t} FROM {t} JOIN src ON v = n WHERE {where}"},
 	{postgres, 2, deletes, "DELETE FROM {t} USING src WHERE v = n AND {where}"},
 	{postgres, 1, deletes, "WITH p AS (DELETE FROM {t} WHERE {where} RETURNING n) SELECT n FROM p"},
+	// The aggregate reads all of c first. In a join, some plans would have it skip the rows that p has deleted so far.
 	{postgres, 1, deletes, "WITH c AS (SELECT n AS m FROM {t} WHERE {where} ORDER BY n LIMIT 2 FOR UPDATE), " +
-		"p AS (DELETE FROM {t} USING c WHERE n = m RETURNING n) SELECT count(*) FROM p"},
+		"p AS (DELETE FROM {t} USING (SELECT array_agg(m) AS ms FROM c) AS a WHERE n = ANY (ms) RETURNING n) SELECT count(*) FROM p"},
 	{postgres, 1, deletes, "{no triggers}WITH p AS (DELETE FROM {t} WHERE {where} RETURNING n) " +
 		"UPDATE tally SET n = (SELECT count(*) FROM p)"},
 
