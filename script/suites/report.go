@@ -201,10 +201,10 @@ func (r *report) close(err error) error {
 	if err != nil {
 		r.fail(failure{name: "the run", text: err.Error()}, time.Since(r.began).Seconds())
 	}
-	r.sayFailures()
 	r.sayTimes()
 	r.sayLeft()
 	r.sayRemembered()
+	r.sayFailures() // last, because a log may be cut down to its end
 	r.say("\nafter %s:", time.Since(r.began).Round(time.Second))
 	r.say("%d passed, %d failed, %d skipped", r.passed, r.failed, r.skipped)
 	if r.failed > 0 {
