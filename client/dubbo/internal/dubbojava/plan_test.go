@@ -330,10 +330,18 @@ func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, 
 		err = m.Run(t.Context(), tm.Options{Name: "plan", Timeout: patience}, run)
 	}
 	s.settle()
+	n.awaitPhaseTwo(t)
 	after := n.hazards(t)
 	maps.DeleteFunc(after, func(kind string, count uint64) bool { return before[kind] == count })
 	kinds := slices.Sorted(maps.Keys(after))
 	return outcome{err == nil, n.rows(t) - rows, strings.Join(kinds, " ")}, err
+}
+
+// awaitPhaseTwo returns when all transactions have ended. The coordinator answers a rollback before that if it is slow.
+func (n *neighbours) awaitPhaseTwo(t *testing.T) {
+	for deadline := time.Now().Add(patience); n.overview(t).Open > 0; time.Sleep(10 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "a transaction does not end")
+	}
 }
 
 func (n *neighbours) overview(t *testing.T) operator.Overview {
