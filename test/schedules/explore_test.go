@@ -11,13 +11,21 @@ func (d *database) explore(sc *scenario, on *service) iter.Seq[run] {
 	return func(yield func(run) bool) {
 		for pending := [][]choice{nil}; len(pending) > 0; {
 			last := len(pending) - 1
-			w := &walk{prefix: pending[last]}
-			if !yield(d.play(sc, on, w)) {
+			r, alternatives := d.follow(sc, on, pending[last])
+			if !yield(r) {
 				return
 			}
-			pending = append(pending[:last], w.alternatives...)
+			pending = append(pending[:last], alternatives...)
 		}
 	}
+}
+
+// follow plays the first schedule that begins with some choices, and returns the prefixes of the others.
+func (d *database) follow(sc *scenario, on *service, prefix []choice) (r run, alternatives [][]choice) {
+	w := &walk{prefix: prefix}
+	r = d.play(sc, on, w)
+	r.choices = w.made
+	return r, w.alternatives
 }
 
 // walk is the strategy that repeats some choices, and then takes the first of each.

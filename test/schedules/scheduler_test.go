@@ -86,6 +86,8 @@ type actor struct {
 	requests int
 	// blocked means that it has been seen waiting in the database.
 	blocked bool
+	// deciding means that its global commit or rollback has begun.
+	deciding bool
 }
 
 func goroutineHeader() string {
@@ -143,6 +145,8 @@ type scheduler struct {
 	// delayed is the actor that has had a late request, and overtaken means that another one has acted since.
 	delayed   *actor
 	overtaken bool
+	// progress counts the pauses other than those of a wait that goes on as before.
+	progress int
 
 	mu         sync.Mutex
 	transcript []string
@@ -158,6 +162,9 @@ type run struct {
 	rows       string
 	transcript string
 	err        error
+	// choices repeat it.
+	choices []choice
+	took    time.Duration
 }
 
 // outcome is what the oracle must be able to give too.
@@ -183,7 +190,9 @@ func (d *database) play(sc *scenario, on *service, strategy strategy) run {
 	for i, a := range s.actors {
 		sessions.Go(func() { (&session{actor: a, ctx: ctx, db: d, scenario: sc}).run(sc.programs[i], on) })
 	}
+	began := time.Now()
 	r := run{err: s.drive()}
+	r.took = time.Since(began)
 	if r.err != nil {
 		cancel()
 	}
@@ -250,6 +259,7 @@ func (s *scheduler) drive() error {
 
 func (s *scheduler) act(a *actor, what action) {
 	a.steps++
+	a.deciding = a.deciding || what == commitChoice || what == rollbackChoice || what == abortChoice
 	s.overtaken = s.overtaken || s.delayed != nil
 	if what == deliverChoice {
 		s.note(a.name + "    its request arrives")
@@ -297,11 +307,12 @@ func (s *scheduler) settle() error {
 		if a.pause.state != waiting {
 			continue
 		}
+		before := s.progress
 		s.resume(a, retryChoice)
 		if err := s.awaitPauses(); err != nil {
 			return err
 		}
-		if !a.pause.repeated { // it may have freed rows for those before it
+		if s.progress > before { // it may have freed rows, or another one that is not blocked any more
 			retried = -1
 		}
 	}
@@ -325,7 +336,7 @@ func (s *scheduler) awaitPauses() error {
 			s.handle(p)
 		case <-time.After(interval):
 			interval = min(interval*3/2, lastLook)
-			blocked, err := s.areBlocked(len(active), time.Since(began))
+			blocked, err := s.areBlocked(active, time.Since(began))
 			if err != nil || blocked {
 				return err
 			}
@@ -345,14 +356,17 @@ func (s *scheduler) active() []*actor {
 	})
 }
 
-func (s *scheduler) areBlocked(n int, after time.Duration) (bool, error) {
+func (s *scheduler) areBlocked(active []*actor, after time.Duration) (bool, error) {
 	begun := slices.DeleteFunc(s.in(running, ready, late, waiting), func(a *actor) bool { return a.steps == 0 })
 	if len(begun) < 2 {
 		return false, nil
 	}
-	blocked, err := testenv.LockWaits(s.ctx, s.db.plain)
-	if err == nil && blocked < n && s.db.server == mySQL && after > 4*lastLook {
-		// MySQL does not list the waits of transactions that have only read. Taking a slow query for one only changes the order.
+	n := len(active)
+	deciding := slices.DeleteFunc(slices.Clone(active), func(a *actor) bool { return !a.deciding })
+	blocked, err := testenv.BusinessLockWaits(s.ctx, s.db.plain)
+	if err == nil && blocked < n && blocked >= len(deciding) && s.db.server == mySQL && after > 4*lastLook {
+		// MySQL does not list the waits of transactions that have only read. Taking a slow query for one only changes the
+		// order, but a slow rollback would end the waits for it.
 		err = s.db.plain.QueryRowContext(s.ctx, "SELECT count(*) - 1 FROM information_schema.processlist "+
 			"WHERE db = DATABASE() AND command IN ('Query', 'Execute')").Scan(&blocked)
 	}
@@ -372,6 +386,9 @@ func (s *scheduler) areBlocked(n int, after time.Duration) (bool, error) {
 func (s *scheduler) handle(p pause) {
 	a := p.actor
 	a.pause = p
+	if !p.repeated {
+		s.progress++
+	}
 	if p.state == waiting && !p.repeated {
 		s.note(a.name + "    waits " + p.what)
 	}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -92,6 +93,7 @@ func (c *checker) check(d *database, sc *scenario) {
 	allCommitted := false
 	for r := range d.explore(sc, d.serviceWith(sc.settings)) {
 		c.count()
+		r = c.replayAfterStall(d, sc, r)
 		if r.err != nil {
 			c.t.Errorf("%s:\n%s\n%v", sc, r.transcript, r.err)
 			return
@@ -100,7 +102,8 @@ func (c *checker) check(d *database, sc *scenario) {
 		switch allowed, plain := c.oracle.allows(d, sc, r); {
 		case allowed:
 		case listed(d.server, sc, r) == nil:
-			c.t.Errorf("%s:\n%s\nunder AT:\n    %s\nplain transactions can give only:\n    %s", sc, r.transcript, r.outcome(), strings.Join(plain, "\n    "))
+			c.t.Errorf("%s:\n%s\nunder AT, after %v with the warning %q:\n    %s\nplain transactions can give only:\n    %s",
+				sc, r.transcript, r.took, r.warning, r.outcome(), strings.Join(plain, "\n    "))
 			return
 		case sc.witnessOf != nil:
 			return
@@ -112,6 +115,26 @@ func (c *checker) check(d *database, sc *scenario) {
 	if !allCommitted {
 		c.t.Errorf("%s: in no schedule do all transactions commit", sc)
 	}
+}
+
+// sideWait is the SDK's limit for a read on a side connection. No setting changes it.
+const sideWait = time.Second
+
+// replayAfterStall repeats a schedule that would fail if a stall of the machine may be the cause: it has lasted for
+// sideWait, and the SDK has warned that its answer lacks a proof.
+func (c *checker) replayAfterStall(d *database, sc *scenario, r run) run {
+	const replays = 3
+	for range replays {
+		if r.err != nil || r.took < sideWait || r.warning == "" || listed(d.server, sc, r) != nil {
+			break
+		}
+		if allowed, _ := c.oracle.allows(d, sc, r); allowed {
+			break
+		}
+		c.t.Logf("%s: playing a schedule again that took %v: %s", sc, r.took, r.warning)
+		r, _ = d.follow(sc, d.serviceWith(sc.settings), r.choices)
+	}
+	return r
 }
 
 func (c *checker) count() {

@@ -15,10 +15,17 @@ type Querier interface {
 
 // LockWaits counts the sessions of q's own database that wait for a row lock, on PostgreSQL, MySQL or MariaDB.
 func LockWaits(ctx context.Context, q Querier) (n int, err error) {
+	return sessions(ctx, q, "wait_event_type = 'Lock'", waitsForLock)
+}
+
+// BusinessLockWaits is LockWaits without InnoDB's waits in undo_log, where deletions in the background meet rollbacks.
+func BusinessLockWaits(ctx context.Context, q Querier) (n int, err error) {
 	return sessions(ctx, q, "wait_event_type = 'Lock'", func(transaction string) bool {
-		return strings.Contains(transaction, "\nLOCK WAIT ")
+		return waitsForLock(transaction) && !strings.Contains(transaction, ".`undo_log` trx id")
 	})
 }
+
+func waitsForLock(transaction string) bool { return strings.Contains(transaction, "\nLOCK WAIT ") }
 
 // OpenTransactions counts the sessions of q's own database that are inside a transaction.
 func OpenTransactions(ctx context.Context, q Querier) (n int, err error) {
