@@ -31,6 +31,12 @@ func TestStatementsStayPrepared(t *testing.T) {
 		assert.Equal(t, `it's\ 1.25 2001-02-03 04:05:06`, n.once(update, `it's\`, "1.25", time.Date(2001, 2, 3, 4, 5, 6, 0, time.UTC)))
 		assert.Equal(t, before, n.prepares())
 
+		const debit = "UPDATE note SET body = 100.00 - ? WHERE id = 1"
+		n.once(debit, "0.10")
+		before = n.prepares()
+		assert.Regexp(t, `^87\.750*$`, n.once(debit, "12.25"))
+		assert.Equal(t, before, n.prepares())
+
 		for round := range 2 {
 			for i := range 40 {
 				assert.Equal(t, fmt.Sprint("订", i), n.once(fmt.Sprintf("UPDATE note SET body = CONCAT(?, %d) WHERE id = 1", i), "订"), round)
@@ -76,6 +82,39 @@ func TestAnArgumentDoesNotAffectLaterExecutions(t *testing.T) {
 			update := "UPDATE note SET body = " + c.value + " WHERE id = 1"
 			n.local(func(tx *sql.Tx) { _, _ = tx.Exec(update, c.earlier) }) // some servers reject invalid UTF-8
 			assert.Equal(t, c.want, n.once(update, c.later), c.value)
+		}
+	})
+}
+
+// In arithmetic, MySQL keeps the type that it has found in a text.
+func TestAnOperandDoesNotAffectLaterExecutions(t *testing.T) {
+	operands := []any{
+		"5", "0", "007", "-7", "-0", "1.5", "3.0", "-12345678.123456", "1e3", "123456789012.5", "18446744073709551616", []byte("2.50"),
+		"20260102", "2026-01-02", "2026-01-02 03:04:05", "20260102030405", time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+	}
+	onNotes(t, "", func(t *testing.T, n *notes) {
+		for _, value := range []string{"id - ?", "( ? ) * id", "? MOD 7", "DATE '2026-01-05' - ?", "/* ? */ id + ?"} {
+			// The two statements take different ways, each with a cache of its own.
+			outcome := func(tx *sql.Tx, operand any) string {
+				var selected string
+				require.NoError(t, tx.QueryRow("SELECT "+value+" FROM note WHERE id = 1", operand).Scan(&selected))
+				if _, err := tx.Exec("UPDATE note SET body = "+value+" WHERE id = 1", operand); err != nil {
+					return selected + ", which strict mode does not store"
+				}
+				return selected + ", stored as " + valueOf(t, tx, "SELECT body FROM note WHERE id = 1")
+			}
+			for _, later := range operands {
+				plain, err := n.plain.Begin()
+				require.NoError(t, err)
+				want := outcome(plain, later)
+				require.NoError(t, plain.Rollback())
+				n.local(func(tx *sql.Tx) {
+					for _, earlier := range operands {
+						outcome(tx, earlier)
+						assert.Equal(t, want, outcome(tx, later), "%s with %s after %s", value, later, earlier)
+					}
+				})
+			}
 		}
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"reflect"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/datasource/internal/exec"
@@ -192,18 +191,17 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 	}), nil
 }
 
-// prepare returns a statement and its key in the cache. That includes the types of the arguments, because a server may
-// convert them to those of an earlier execution. The key is empty if the statement must not be used again.
+// prepare returns a statement and its key in the cache, which is empty if the statement must not be used again.
 func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
-	kinds := make([]byte, len(args))
-	for i, arg := range args {
-		kinds[i] = byte(reflect.ValueOf(arg.Value).Kind())
+	var types string
+	if c.statefulStatements {
+		types = pipeline.ArgumentTypes(query, values(args))
 	}
-	key = string(kinds) + query
+	key = types + query
 	if s, cached := c.prepared.Take(key); cached {
 		return s, key, nil
 	}
-	if c.statefulStatements && !pipeline.MayKeep(query, values(args)) {
+	if !pipeline.MayKeep(query, types) {
 		key = ""
 	}
 	s, err := wrap.Prepare(ctx, c.conn, query)

@@ -8,14 +8,14 @@ import (
 
 var (
 	// typingWords belong to expressions whose type MySQL derives from the values of placeholders.
-	typingWords = strings.Fields("CASE EXCEPT INTERSECT INTERVAL UNION")
+	typingWords = strings.Fields("CASE DIV EXCEPT INTERSECT INTERVAL MOD UNION")
 	// statelessCalls may stand before a parenthesis with placeholders: keywords, and a function that takes only texts.
 	statelessCalls = strings.Fields("AND CONCAT EXISTS FROM IN JOIN NOT ON OR ROW SELECT VALUE VALUES WHERE")
 )
 
 // IsReusable reports whether a prepared statement of MySQL or MariaDB is unaffected by the texts that were its earlier
-// arguments. That holds for assignments, comparisons and arithmetic on numbers; the text does not show arithmetic on a date
-// column, which passes too. In other expressions MySQL keeps the type that it has found in a text, and MariaDB's JSON
+// arguments. That holds for assignments and comparisons, and for arithmetic as long as the texts are numbers of one form,
+// which the caller must see to. In other expressions MySQL keeps the type that it has found in a text, and MariaDB's JSON
 // functions return NULL ever after one was invalid.
 func IsReusable(sql string) bool {
 	for _, mode := range modesFor(schema.MySQL, sql) {

@@ -20,6 +20,7 @@ func TestIsReusable(t *testing.T) {
 		"UPDATE t SET doc = `json_array`(?)":                        false,
 		"UPDATE t SET a = CONCAT(COALESCE(?, b), 'x')":              false,
 		"UPDATE t SET a = ? + interval 1 day":                       false,
+		"UPDATE t SET a = b MOD ?":                                  false,
 		"UPDATE t SET a = CASE WHEN b THEN ? END":                   false,
 		"INSERT INTO t SELECT ? UNION SELECT day FROM u":            false,
 		"UPDATE t SET a = /*! JSON_ARRAY */ (?)":                    false,

@@ -2,14 +2,11 @@ package pipeline
 
 import (
 	"context"
-	"reflect"
 	"slices"
 	"strconv"
-	"strings"
 	"sync/atomic"
 
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
-	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
 // maxKept bounds the statements that one session keeps prepared.
@@ -30,7 +27,7 @@ type keptSlot struct {
 	usedAt uint64
 }
 
-// keptKey includes the types of the arguments, since MySQL would convert later ones to those of earlier executions.
+// keptKey is a statement and its ArgumentTypes.
 type keptKey struct{ query, types string }
 
 // keptUse is the execution of a statement by a text.
@@ -76,19 +73,13 @@ func (k *keptStatements) sessionCheck() string {
 	return "@qiao_settings = " + parseSettings
 }
 
-// MayKeep reports whether a prepared statement that runs with args is still as good as a new one for arguments of the same types.
-func MayKeep(query string, args []any) bool {
-	hasText := strings.IndexByte(typesOf(args), byte(reflect.String)) >= 0
-	return !hasText || sqlparse.IsReusable(query)
-}
-
 // take finds a slot for a statement that may be kept, unless the earlier statements of its text have all. settle must follow the text.
 func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use keptUse, ok bool) {
-	use.key = keptKey{query, typesOf(args)}
+	use.key = keptKey{query, ArgumentTypes(query, args)}
 	use.slot = slices.IndexFunc(k.slots, func(s keptSlot) bool { return s.key == use.key })
 	use.prepared = use.slot >= 0
 	if !use.prepared {
-		if !MayKeep(query, args) {
+		if !MayKeep(query, use.key.types) {
 			return use, false
 		}
 		use.slot = k.freeSlot()
@@ -128,25 +119,4 @@ func (k *keptStatements) settle(uses []keptUse, err error) {
 			k.slots[use.slot] = keptSlot{}
 		}
 	}
-}
-
-// typesOf has a byte for each argument. They are equal for those that become variables of the same type.
-func typesOf(args []any) string {
-	types := make([]byte, 0, 64)
-	for _, arg := range args {
-		switch v := reflect.ValueOf(arg); v.Kind() {
-		case reflect.Slice, reflect.Struct, reflect.String:
-			types = append(types, textOrNull(v))
-		default:
-			types = append(types, byte(v.Kind()))
-		}
-	}
-	return string(types)
-}
-
-func textOrNull(v reflect.Value) byte {
-	if v.Kind() == reflect.Slice && v.IsNil() {
-		return byte(reflect.Invalid)
-	}
-	return byte(reflect.String)
 }
