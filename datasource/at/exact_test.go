@@ -148,6 +148,54 @@ func TestRowsThatReferToEachOther(t *testing.T) {
 	})
 }
 
+// Rows that have lost their references wait for the cycle to which they referred.
+func TestADeletedCycleToWhichOthersReferred(t *testing.T) {
+	onEachDatabase(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, []string{
+		"CREATE TABLE person (id INT PRIMARY KEY, deputy INT, FOREIGN KEY (deputy) REFERENCES person (id) ON DELETE SET NULL)",
+		"CREATE TABLE desk (id INT PRIMARY KEY, owner INT, FOREIGN KEY (owner) REFERENCES person (id) ON DELETE SET NULL)",
+		"INSERT INTO person VALUES (1, NULL), (2, 1), (3, 1)", "UPDATE person SET deputy = 2 WHERE id = 1", "INSERT INTO desk VALUES (1, 2)",
+	}, func(t *testing.T, e *env) {
+		e.undone("person", "DELETE FROM person WHERE id IN (1, 2)")
+		assert.Equal(t, "1|2\n", e.dump("SELECT * FROM desk"))
+	})
+}
+
+// badges has a row that refers to a unique value of another, and follows when that is updated.
+func badges(deferral string) []string {
+	return []string{
+		"CREATE TABLE badge (id INT PRIMARY KEY, code INT UNIQUE)", "INSERT INTO badge VALUES (1, 10), (2, 20)",
+		"CREATE TABLE door (id INT PRIMARY KEY, code INT REFERENCES badge (code) ON UPDATE CASCADE " + deferral + ")",
+		"INSERT INTO door VALUES (1, 10)",
+	}
+}
+
+func TestReplaceTakesOverAReferencedValue(t *testing.T) {
+	e := onSQLite(t, settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("")...)
+	e.undone("badge", "REPLACE INTO badge VALUES (2, 10)")
+	assert.Equal(t, "1|10\n", e.dump("SELECT * FROM door"))
+}
+
+// The undo of the UPDATE would take the door along, which has never referred to the old value.
+func TestUpdateTakesOverAReferencedValue(t *testing.T) {
+	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("DEFERRABLE INITIALLY DEFERRED")
+	for _, e := range []*env{onSQLite(t, s, ddl...), onPostgres(t, s, ddl...)} {
+		ctx, x := e.global()
+		tx, err := e.db.BeginTx(ctx, nil)
+		require.NoError(t, err)
+		for _, statement := range []string{"DELETE FROM badge WHERE id = 1", "UPDATE badge SET code = 10 WHERE id = 2"} {
+			_, err := tx.Exec(statement)
+			require.NoError(t, err)
+		}
+		require.NoError(t, tx.Commit())
+		_, err = e.connector.Resource().Rollback(t.Context(), e.tc.branchesOf(x)[0])
+		assert.ErrorContains(t, err, "1 rows of table door refer to its new values")
+		assert.Equal(t, "1|10\n", e.dump("SELECT * FROM door"))
+		e.run("UPDATE door SET code = NULL")
+		e.tc.rollback(x)
+		assert.Equal(t, "1|10\n2|20\n", e.dump("SELECT * FROM badge ORDER BY id"))
+	}
+}
+
 // A unique key that one row gave up and another took goes back to the first.
 func TestUniqueKeysThatMoved(t *testing.T) {
 	unique := "CREATE TABLE t (id INTEGER NOT NULL PRIMARY KEY, u INTEGER NOT NULL, UNIQUE (u))"

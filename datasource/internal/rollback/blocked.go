@@ -35,12 +35,17 @@ func (tx *transaction) retryBlocked(ctx context.Context) error {
 }
 
 // breakCycle writes all blocked rows, or fails. Deleted rows that refer to each other in a cycle are inserted with NULL
-// in place of these references, and then updated.
+// in place of these references, and updated after the other blocked rows, which may refer to them.
 func (tx *transaction) breakCycle(ctx context.Context) error {
+	var deleted, others []blockedRows
 	for _, b := range tx.blocked {
-		if b.step.Kind != sqlparse.Delete {
-			return b.violation
+		if b.step.Kind == sqlparse.Delete {
+			deleted = append(deleted, b)
+		} else {
+			others = append(others, b)
 		}
+	}
+	for _, b := range deleted {
 		rows := make([]image.Row, len(b.rows))
 		for i, row := range b.rows {
 			rows[i] = slices.Clone(row)
@@ -54,7 +59,14 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 			return cmp.Or(err, still.violation)
 		}
 	}
-	for _, b := range tx.blocked {
+	tx.blocked = others
+	if err := tx.retryBlocked(ctx); err != nil {
+		return err
+	}
+	if len(tx.blocked) > 0 {
+		return tx.blocked[0].violation
+	}
+	for _, b := range deleted {
 		update := *b.step
 		update.Kind = sqlparse.Update
 		if err := tx.checkEffects(&step{Entry: undo.Entry{Kind: update.Kind}, table: update.table}); err != nil {
@@ -67,7 +79,6 @@ func (tx *transaction) breakCycle(ctx context.Context) error {
 			return err
 		}
 	}
-	tx.blocked = nil
 	return nil
 }
 

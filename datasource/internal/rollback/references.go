@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
@@ -28,7 +30,7 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		return err
 	}
 	for _, key := range s.table.References {
-		if s.Kind != sqlparse.Update || key.OnUpdate != schema.SetNull && key.OnUpdate != schema.SetDefault {
+		if s.Kind != sqlparse.Update || key.OnUpdate == schema.NoAction || key.OnUpdate == schema.Cascade && !tx.takesOver(s, key) {
 			continue
 		}
 		var referenced image.Image
@@ -49,6 +51,33 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		}
 	}
 	return nil
+}
+
+// takesOver reports whether an UPDATE has given a row the referenced values of one that the branch had deleted. Under a
+// deferred key, rows that referred to that one may still be there, and must not follow the other back.
+func (tx *transaction) takesOver(s *step, key schema.Reference) bool {
+	mayChange := slices.ContainsFunc(key.To, func(column string) bool { return !s.table.IsKey(column) })
+	if !mayChange || tx.how.DeferConstraints == "" {
+		return false
+	}
+	freed := map[string]bool{}
+	for _, earlier := range tx.steps[:slices.Index(tx.steps, s)] {
+		if earlier.Kind == sqlparse.Delete && earlier.table.FullName() == s.table.FullName() {
+			for _, row := range earlier.Before.Rows {
+				freed[referencedText(row, key)] = true
+			}
+		}
+	}
+	return len(freed) > 0 && slices.ContainsFunc(s.After.Rows, func(row image.Row) bool { return freed[referencedText(row, key)] })
+}
+
+// referencedText is in lower case, as a collation may ignore that.
+func referencedText(row image.Row, key schema.Reference) (text string) {
+	for _, column := range key.To {
+		f, _ := row.Field(column)
+		text += strconv.Quote(image.KeyText(f.Value))
+	}
+	return strings.ToLower(text)
 }
 
 // foreignRows finds a table with n rows that refer to rows of the step and are not the branch's own. Where those are

@@ -110,13 +110,30 @@ func sortReplaced(ctx context.Context, s *Step, table *schema.Table, before imag
 				"use UPDATE, or INSERT … ON DUPLICATE KEY UPDATE")
 		}
 	}
-	if swaps || len(table.References) == 0 {
+	inherits, err := inheritsReferences(ctx, s, table, *d)
+	if err != nil {
+		return err
+	}
+	if swaps || inherits || len(table.References) == 0 {
 		d.gone.Rows = append(d.was.Rows, d.gone.Rows...)
 		d.made.Rows = append(d.is.Rows, d.made.Rows...)
 		d.was.Rows = nil
 		d.is.Rows = nil
 	}
 	return nil
+}
+
+// inheritsReferences reports whether rows that referred to a deleted row refer to the new values of a replaced one. An
+// UPDATE of that one would change them too.
+func inheritsReferences(ctx context.Context, s *Step, table *schema.Table, d difference) (bool, error) {
+	if len(d.gone.Rows) == 0 {
+		return false, nil
+	}
+	keys := slices.DeleteFunc(slices.Clone(table.References), func(key schema.Reference) bool {
+		return key.OnUpdate == schema.NoAction || !differ(d.was, d.is, key.To)
+	})
+	keys, err := s.references().Referenced(ctx, table, d.is, keys)
+	return len(keys) > 0, err
 }
 
 // maySwap reports whether several rows got other unique values: those of each other, perhaps, which no UPDATE could give back.
