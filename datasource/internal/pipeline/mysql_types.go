@@ -61,8 +61,9 @@ func isOperand(query string, offset int) bool {
 	const space, operators = " \t\r\n", "+-*/%"
 	before := strings.TrimRight(query[:offset], space+"(")
 	after := strings.TrimLeft(query[offset+1:], space+")")
-	if comment, rest, _ := strings.Cut(after, "*/"); strings.HasPrefix(comment, "/*") && !strings.Contains(comment, "!") {
-		after = strings.TrimLeft(rest, space+")") // tracing libraries append one
+	if strings.HasPrefix(after, "/*") && !strings.HasPrefix(after, "/*!") && !strings.HasPrefix(after, "/*M!") {
+		_, after, _ = strings.Cut(after, "*/") // tracing libraries append a comment
+		after = strings.TrimLeft(after, space+")")
 	}
 	return before != "" && strings.IndexByte(operators, before[len(before)-1]) >= 0 ||
 		after != "" && strings.IndexByte(operators, after[0]) >= 0
