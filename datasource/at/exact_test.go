@@ -3,6 +3,7 @@ package at_test
 import (
 	"context"
 	"database/sql/driver"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -175,24 +176,69 @@ func TestReplaceTakesOverAReferencedValue(t *testing.T) {
 	assert.Equal(t, "1|10\n", e.dump("SELECT * FROM door"))
 }
 
+const deleteBadge = "DELETE FROM badge WHERE id = 1"
+
+// branchOf runs statements in one local transaction, and returns the XID of the new global one.
+func (e *env) branchOf(statements ...string) string {
+	ctx, x := e.global()
+	require.NoError(e.t, e.transact(ctx, statements...))
+	return x
+}
+
 // The undo of the UPDATE would take the door along, which has never referred to the old value.
 func TestUpdateTakesOverAReferencedValue(t *testing.T) {
 	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, badges("DEFERRABLE INITIALLY DEFERRED")
+	typed := func(columnType string) []string {
+		return strings.Split(strings.ReplaceAll(strings.Join(ddl, ";"), "code INT", "code "+columnType), ";")
+	}
+	for _, c := range []struct {
+		*env
+		code string // the database takes it for that of the deleted badge
+	}{
+		{onSQLite(t, s, ddl...), "10"},
+		{onPostgres(t, s, ddl...), "10"},
+		{onSQLite(t, s, typed("TEXT COLLATE RTRIM")...), "'10 '"},
+		{onPostgres(t, s, typed("NUMERIC")...), "10.0"},
+	} {
+		x := c.branchOf(deleteBadge, "UPDATE badge SET code = "+c.code+" WHERE id = 2")
+		_, err := c.connector.Resource().Rollback(t.Context(), c.tc.branchesOf(x)[0])
+		require.ErrorContains(t, err, "1 rows of table door refer to its new values", c.code)
+		assert.Equal(t, "1|10\n", c.dump("SELECT * FROM door"))
+		c.run("UPDATE door SET code = NULL")
+		c.tc.rollback(x)
+		assert.Equal(t, "1|10\n2|20\n", c.dump("SELECT * FROM badge ORDER BY id"))
+	}
+}
+
+// A row that the branch has changed otherwise is no less the deleted badge's. One that came by the cascade goes back.
+func TestOwnRowsWhenAnUpdateTakesOverAValue(t *testing.T) {
+	s, ddl := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}, append(badges("DEFERRABLE INITIALLY DEFERRED"), "ALTER TABLE door ADD floor INT")
 	for _, e := range []*env{onSQLite(t, s, ddl...), onPostgres(t, s, ddl...)} {
-		ctx, x := e.global()
-		tx, err := e.db.BeginTx(ctx, nil)
-		require.NoError(t, err)
-		for _, statement := range []string{"DELETE FROM badge WHERE id = 1", "UPDATE badge SET code = 10 WHERE id = 2"} {
-			_, err := tx.Exec(statement)
-			require.NoError(t, err)
+		e.run("UPDATE door SET code = 20")
+		e.tc.rollback(e.branchOf(deleteBadge, "UPDATE badge SET code = 10 WHERE id = 2", "UPDATE door SET floor = 3"))
+		assert.Equal(t, "1|20\n", e.dump("SELECT id, code FROM door"))
+
+		e.run("INSERT INTO door VALUES (2, 10, NULL)")
+		x := e.branchOf("UPDATE door SET floor = 2", deleteBadge, "UPDATE badge SET code = 10 WHERE id = 2", "UPDATE door SET floor = 3")
+		_, err := e.connector.Resource().Rollback(t.Context(), e.tc.branchesOf(x)[0])
+		require.ErrorContains(t, err, "1 rows of table door refer to its new values")
+	}
+}
+
+// Only a deferred key lets a row outlive the one to which it refers. Any other follows the updated row back.
+func TestLaterRowsFollowAnUpdateBack(t *testing.T) {
+	s := settings{dsnSuffix: "&_pragma=foreign_keys(1)"}
+	for clause, code := range map[string]string{
+		"": "10", "ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED": "10", "DEFERRABLE INITIALLY DEFERRED": "30",
+	} {
+		for _, e := range []*env{onSQLite(t, s, badges(clause)...), onPostgres(t, s, badges(clause)...)} {
+			e.run("DELETE FROM door")
+			x := e.branchOf(deleteBadge, "UPDATE badge SET code = "+code+" WHERE id = 2")
+			e.run("INSERT INTO door VALUES (2, " + code + ")")
+			e.tc.rollback(x)
+			assert.Equal(t, "1|10\n2|20\n", e.dump("SELECT * FROM badge ORDER BY id"), clause)
+			assert.Equal(t, "2|20\n", e.dump("SELECT * FROM door"), clause)
 		}
-		require.NoError(t, tx.Commit())
-		_, err = e.connector.Resource().Rollback(t.Context(), e.tc.branchesOf(x)[0])
-		assert.ErrorContains(t, err, "1 rows of table door refer to its new values")
-		assert.Equal(t, "1|10\n", e.dump("SELECT * FROM door"))
-		e.run("UPDATE door SET code = NULL")
-		e.tc.rollback(x)
-		assert.Equal(t, "1|10\n2|20\n", e.dump("SELECT * FROM badge ORDER BY id"))
 	}
 }
 

@@ -10,9 +10,11 @@ import (
 
 // Queries for the foreign keys that refer to a table: name, schema and table of each,
 // its rules for DELETE and UPDATE, its column, the column to which that refers ("" on
-// SQLite for one of the primary key), and why rows may be hidden: "privileges", "policies" or "". There is a row for each column, in the key's order.
+// SQLite for one of the primary key), why rows may be hidden ("privileges", "policies" or ""), and "deferrable" or "".
+// There is a row for each column, in the key's order.
 const (
-	sqliteReferences = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", ''
+	sqliteReferences = `SELECT m.name || '.' || f.id, '', m.name, f.on_delete, f.on_update, f."from", f."to", '',
+		CASE WHEN m.sql LIKE '%INITIALLY%DEFERRED%' THEN 'deferrable' ELSE '' END
 		FROM main.sqlite_schema AS m, pragma_foreign_key_list(m.name, 'main') AS f
 		WHERE m.type = 'table' AND f."table" = ? COLLATE NOCASE
 		ORDER BY m.name, f.id, f.seq`
@@ -22,7 +24,8 @@ const (
 		CASE k.confdeltype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		CASE k.confupdtype WHEN 'c' THEN 'CASCADE' WHEN 'n' THEN 'SET NULL' WHEN 'd' THEN 'SET DEFAULT' ELSE '' END,
 		a.attname::text, b.attname::text, CASE WHEN row_security_active(k.conrelid) THEN 'policies'
-			WHEN NOT (has_schema_privilege(n.oid, 'USAGE') AND has_column_privilege(c.oid, a.attnum, 'SELECT')) THEN 'privileges' ELSE '' END
+			WHEN NOT (has_schema_privilege(n.oid, 'USAGE') AND has_column_privilege(c.oid, a.attnum, 'SELECT')) THEN 'privileges' ELSE '' END,
+		CASE WHEN k.condeferrable THEN 'deferrable' ELSE '' END
 		FROM pg_catalog.pg_constraint AS k JOIN pg_catalog.pg_class AS c ON c.oid = k.conrelid
 		JOIN pg_catalog.pg_namespace AS n ON n.oid = c.relnamespace
 		CROSS JOIN LATERAL unnest(k.conkey, k.confkey) WITH ORDINALITY AS f (here, there, place)
@@ -44,6 +47,7 @@ func references(ctx context.Context, conn Queryer, query string, t *schema.Table
 		r := record{values: row}
 		id, column, to := r.text(0), r.text(5), r.text(6)
 		key := schema.Reference{Schema: r.text(1), Table: r.text(2), OnDelete: action(r.text(3)), OnUpdate: action(r.text(4))}
+		key.Deferrable = r.text(8) != ""
 		hidden := r.text(7)
 		if r.err != nil {
 			return nil, r.err

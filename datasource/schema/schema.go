@@ -162,6 +162,8 @@ type Reference struct {
 	Columns, To []string
 	// OnDelete and OnUpdate are what happens to the rows that refer.
 	OnDelete, OnUpdate Action
+	// Deferrable means that the key may be checked only at COMMIT. SQLite does not tell the keys of one table apart in this.
+	Deferrable bool
 	// Policies: row-level security may hide rows that refer.
 	Policies bool
 	// Unreadable: the user lacks the privilege to read the table, on PostgreSQL.

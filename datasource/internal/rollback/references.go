@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/image"
 	"github.com/qiao-tx/qiao/datasource/internal/rowread"
@@ -29,21 +27,11 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 		}
 		return err
 	}
+	if s.Kind != sqlparse.Update {
+		return nil
+	}
 	for _, key := range s.table.References {
-		if s.Kind != sqlparse.Update || key.OnUpdate == schema.NoAction || key.OnUpdate == schema.Cascade && !tx.takesOver(s, key) {
-			continue
-		}
-		var referenced image.Image
-		for _, row := range s.Before.Rows {
-			referenced.Rows = append(referenced.Rows, slices.DeleteFunc(slices.Clone(row), func(f image.Field) bool {
-				return !s.table.IsKey(f.Name) && !slices.Contains(key.To, f.Name)
-			}))
-		}
-		_, changed, err := image.Altered(s.table, referenced, current)
-		if err != nil {
-			return err
-		}
-		if n, child, err := tx.foreignRows(ctx, s, changed, []schema.Reference{key}); err != nil {
+		if n, child, err := tx.disturbedRows(ctx, s, current, key); err != nil {
 			return err
 		} else if n > 0 {
 			return fmt.Errorf("undo an UPDATE of table %s: %d rows of table %s refer to its new values by now, "+
@@ -53,31 +41,71 @@ func (tx *transaction) guardReferences(ctx context.Context, s *step, current ima
 	return nil
 }
 
-// takesOver reports whether an UPDATE has given a row the referenced values of one that the branch had deleted. Under a
-// deferred key, rows that referred to that one may still be there, and must not follow the other back.
-func (tx *transaction) takesOver(s *step, key schema.Reference) bool {
-	mayChange := slices.ContainsFunc(key.To, func(column string) bool { return !s.table.IsKey(column) })
-	if !mayChange || tx.how.DeferConstraints == "" {
-		return false
+// disturbedRows counts the rows of a table that the undo of an UPDATE would part from the row to which they refer by key.
+func (tx *transaction) disturbedRows(ctx context.Context, s *step, current image.Image, key schema.Reference) (n int, table string, err error) {
+	allowsOrphans := key.Deferrable && key.OnDelete == schema.NoAction
+	if key.OnUpdate == schema.NoAction || key.OnUpdate == schema.Cascade && !allowsOrphans {
+		return 0, "", nil
 	}
-	freed := map[string]bool{}
-	for _, earlier := range tx.steps[:slices.Index(tx.steps, s)] {
-		if earlier.Kind == sqlparse.Delete && earlier.table.FullName() == s.table.FullName() {
-			for _, row := range earlier.Before.Rows {
-				freed[referencedText(row, key)] = true
-			}
-		}
+	var referenced image.Image
+	for _, row := range s.Before.Rows {
+		referenced.Rows = append(referenced.Rows, slices.DeleteFunc(slices.Clone(row), func(f image.Field) bool {
+			return !s.table.IsKey(f.Name) && !slices.Contains(key.To, f.Name)
+		}))
 	}
-	return len(freed) > 0 && slices.ContainsFunc(s.After.Rows, func(row image.Row) bool { return freed[referencedText(row, key)] })
+	_, changed, err := image.Altered(s.table, referenced, current)
+	switch {
+	case err != nil || len(changed.Rows) == 0:
+		return 0, "", err
+	case key.OnUpdate == schema.Cascade:
+		n, err = tx.adoptedRows(ctx, s, changed, key)
+		return n, key.Table, err
+	}
+	return tx.foreignRows(ctx, s, changed, []schema.Reference{key})
 }
 
-// referencedText is in lower case, as a collation may ignore that.
-func referencedText(row image.Row, key schema.Reference) (text string) {
-	for _, column := range key.To {
-		f, _ := row.Field(column)
-		text += strconv.Quote(image.KeyText(f.Value))
+// adoptedRows counts the rows that may have outlived a row which the branch had deleted, and whose referenced values an
+// UPDATE then gave to one of the changed rows. They must not follow that one back.
+func (tx *transaction) adoptedRows(ctx context.Context, s *step, changed image.Image, key schema.Reference) (int, error) {
+	pending := tx.steps[:slices.Index(tx.steps, s)+1]
+	deleted := rowsOfSteps(pending, s.table, func(earlier *step) bool { return earlier.Kind == sqlparse.Delete })
+	if found, err := tx.Referenced(ctx, s.table, deleted, []schema.Reference{key}); len(found) == 0 {
+		return 0, err
 	}
-	return strings.ToLower(text)
+	child, err := tx.table(ctx, key.Schema, key.Table, meta.NeedTable)
+	if err != nil {
+		return 0, err
+	}
+	if len(child.PrimaryKey) == 0 { // they cannot be told apart
+		return 1, nil
+	}
+	orphans, err := tx.Referring(ctx, s.table, deleted, key, child, rowread.KeyColumns(child))
+	if err != nil {
+		return 0, err
+	}
+	following, err := tx.Referring(ctx, s.table, changed, key, child, rowread.KeyColumns(child))
+	if err != nil {
+		return 0, err
+	}
+	adopted, _, err := image.Split(child, orphans, following)
+	if err != nil {
+		return 0, err
+	}
+	cascaded := rowsOfSteps(pending, child, func(earlier *step) bool {
+		return earlier.Kind == sqlparse.Update && !earlier.changedNothing() && slices.ContainsFunc(key.Columns, earlier.changes)
+	})
+	_, adopted, err = image.Split(child, adopted, cascaded)
+	return len(adopted.Rows), err
+}
+
+// rowsOfSteps collects the rows of a table from the steps that match.
+func rowsOfSteps(steps []*step, table *schema.Table, match func(*step) bool) (all image.Image) {
+	for _, s := range steps {
+		if s.table.FullName() == table.FullName() && match(s) {
+			all.Rows = append(all.Rows, rowsOf(s.Entry).Rows...)
+		}
+	}
+	return all
 }
 
 // foreignRows finds a table with n rows that refer to rows of the step and are not the branch's own. Where those are
