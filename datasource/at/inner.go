@@ -104,12 +104,7 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 		result.Summary, err = c.exec(ctx, cmd.SQL, args)
 		return result, err
 	}
-	if c.readsText && c.running != nil && c.running.text() != cmd.SQL {
-		args = inBinary(args)
-	}
-	// What the application has prepared stays so when it is rewritten, but only if need be: behind a pooler, a later
-	// transaction would not find the cached statement.
-	rows, err := c.query(ctx, cmd.SQL, args, c.prefersPrepared || c.running != nil && c.textRounds)
+	rows, err := c.queryForApplication(ctx, cmd.SQL, args)
 	if err != nil || cmd.Fetch == exec.Stream {
 		return exec.Result{Stream: rows}, err
 	}
@@ -121,6 +116,15 @@ func (c *innerConn) Run(ctx context.Context, cmd exec.Command) (result exec.Resu
 		result.Rows = buffered
 	}
 	return result, err
+}
+
+// queryForApplication runs a statement in place of the application's. If that is prepared, the results are as exact as its own.
+func (c *innerConn) queryForApplication(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	replacesPrepared := c.running != nil && c.running.text() != query
+	if replacesPrepared && c.readsText { // behind a pooler, a later transaction would not find a cached statement
+		args = inBinary(args)
+	}
+	return c.query(ctx, query, args, c.prefersPrepared || replacesPrepared && c.textRounds)
 }
 
 // boundedRows fail if there are more than left.
@@ -195,7 +199,7 @@ func (c *innerConn) query(ctx context.Context, query string, args []driver.Named
 func (c *innerConn) prepare(ctx context.Context, query string, args []driver.NamedValue) (_ driver.Stmt, key string, _ error) {
 	var types string
 	if c.statefulStatements {
-		types = pipeline.ArgumentTypes(query, values(args))
+		types = c.argumentTypes.Of(query, values(args))
 	}
 	key = types + query
 	if s, cached := c.prepared.Take(key); cached {

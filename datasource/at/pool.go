@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/qiao-tx/qiao/datasource/internal/lru"
+	"github.com/qiao-tx/qiao/datasource/internal/pipeline"
 	"github.com/qiao-tx/qiao/internal/connwait"
 )
 
@@ -26,6 +27,8 @@ type physical struct {
 	readsText bool
 	// prepared saves the round trip of preparing, for drivers that take no text with arguments.
 	prepared lru.Cache[driver.Stmt]
+	// argumentTypes are a part of its keys, where statements are stateful.
+	argumentTypes pipeline.ArgumentTypes
 	// opener is the connection of database/sql that has opened it. It is closed with that one, so that the lifetimes set
 	// on the sql.DB hold.
 	opener *innerConn

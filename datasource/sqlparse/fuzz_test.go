@@ -58,6 +58,7 @@ func FuzzSplit(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, sql string) {
+		require.LessOrEqual(t, len(sqlparse.Operands(sql)), strings.Count(sql, "?"))
 		require.False(t, sqlparse.IsReusable(sql+"\n CASE"), "no text hides what follows it")
 		for _, d := range []schema.Dialect{schema.MySQL, schema.SQLite, schema.PostgreSQL} {
 			for mode := range sqlparse.ANSIQuotes | sqlparse.PlainBackslashes + 1 {

@@ -1,6 +1,7 @@
 package sqlparse
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
@@ -25,6 +26,35 @@ func IsReusable(sql string) bool {
 		}
 	}
 	return true
+}
+
+// Operands returns the zero-based positions of the placeholders that stand next to an arithmetic operator, in any mode
+// of MySQL in which the statement can be read.
+func Operands(sql string) map[int]bool {
+	operands := map[int]bool{}
+	for _, mode := range modesFor(schema.MySQL, sql) {
+		s, err := scanAll(mysql[mode], sql)
+		if err != nil {
+			continue
+		}
+		for i, t := range s.tokens {
+			if t.kind == tokenParam && s.isOperand(i) {
+				operands[t.param] = true
+			}
+		}
+	}
+	return operands
+}
+
+func (s *source) isOperand(i int) bool {
+	before, after := i-1, i+1
+	for s.punct(before, '(') {
+		before--
+	}
+	for s.punct(after, ')') {
+		after++
+	}
+	return slices.ContainsFunc([]byte("+-*/%"), func(operator byte) bool { return s.punct(before, operator) || s.punct(after, operator) })
 }
 
 func (s *source) mayKeepState() bool {

@@ -19,6 +19,7 @@ type keptStatements struct {
 	limit *atomic.Int32
 	slots []keptSlot
 	clock uint64
+	types ArgumentTypes
 }
 
 type keptSlot struct {
@@ -75,7 +76,7 @@ func (k *keptStatements) sessionCheck() string {
 
 // take finds a slot for a statement that may be kept, unless the earlier statements of its text have all. settle must follow the text.
 func (k *keptStatements) take(query string, args []any, earlier []keptUse) (use keptUse, ok bool) {
-	use.key = keptKey{query, ArgumentTypes(query, args)}
+	use.key = keptKey{query, k.types.Of(query, args)}
 	use.slot = slices.IndexFunc(k.slots, func(s keptSlot) bool { return s.key == use.key })
 	use.prepared = use.slot >= 0
 	if !use.prepared {

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"strings"
 
+	"github.com/qiao-tx/qiao/datasource/internal/lru"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 )
 
@@ -17,21 +18,37 @@ const (
 	otherOperand
 )
 
-// ArgumentTypes has a byte for each argument. A prepared statement may be used again only for the same types, since the
+// ArgumentTypes finds the types of arguments, for one connection. The zero value is ready for use.
+type ArgumentTypes struct {
+	// operands saves scanning a statement for each execution.
+	operands lru.Cache[map[int]bool]
+}
+
+// Of returns a byte for each argument. A prepared statement may be used again only for the same types, since the
 // server would convert later arguments to those of earlier ones.
-func ArgumentTypes(query string, args []any) string {
+func (a *ArgumentTypes) Of(query string, args []any) string {
+	var operands map[int]bool
 	types := make([]byte, 0, 64)
-	located := strings.Count(query, "?") == len(args) // otherwise a literal or comment has one, and any may be an operand
-	placeholder := -1
-	for _, arg := range args {
-		placeholder += 1 + strings.IndexByte(query[placeholder+1:], '?')
+	for i, arg := range args {
 		t := typeOf(arg)
-		if t == textType && (!located || isOperand(query, placeholder)) {
+		if t == textType && operands == nil {
+			operands = a.operandsOf(query)
+		}
+		if t == textType && operands[i] {
 			t = operandType(arg)
 		}
 		types = append(types, t)
 	}
 	return string(types)
+}
+
+func (a *ArgumentTypes) operandsOf(query string) map[int]bool {
+	operands, found := a.operands.Take(query)
+	if !found {
+		operands = sqlparse.Operands(query)
+	}
+	a.operands.Put(query, operands)
+	return operands
 }
 
 // MayKeep reports whether a prepared statement that has run is as good as a new one for the same ArgumentTypes.
@@ -54,19 +71,6 @@ func typeOf(arg any) byte {
 	default:
 		return byte(v.Kind())
 	}
-}
-
-// isOperand reports whether the placeholder at an offset is next to an arithmetic operator, or to a comment that may hide one.
-func isOperand(query string, offset int) bool {
-	const space, operators = " \t\r\n", "+-*/%"
-	before := strings.TrimRight(query[:offset], space+"(")
-	after := strings.TrimLeft(query[offset+1:], space+")")
-	if strings.HasPrefix(after, "/*") && !strings.HasPrefix(after, "/*!") && !strings.HasPrefix(after, "/*M!") {
-		_, after, _ = strings.Cut(after, "*/") // tracing libraries append a comment
-		after = strings.TrimLeft(after, space+")")
-	}
-	return before != "" && strings.IndexByte(operators, before[len(before)-1]) >= 0 ||
-		after != "" && strings.IndexByte(operators, after[0]) >= 0
 }
 
 func operandType(arg any) byte {

@@ -8,6 +8,7 @@ import (
 )
 
 func TestMayKeep(t *testing.T) {
+	var types ArgumentTypes
 	for _, c := range []struct {
 		query string
 		args  []any
@@ -17,14 +18,18 @@ func TestMayKeep(t *testing.T) {
 		{"UPDATE t SET n = n * 2 WHERE code = ? /*route='%2Forder'*/", []any{"a"}, true},
 		{"UPDATE t SET n = n - ? /* why? */", []any{"-3"}, true},
 		{"UPDATE t SET n = day - ?", []any{time.Now()}, false},
+		{"UPDATE t SET n = day - ?", []any{"2"}, true},
 		{"UPDATE t SET n = day - ?", []any{"20260102030405"}, false},
 		{"UPDATE t SET note = ?, n = (? ) /* or so */ + day", []any{1, "2026-01-02"}, false},
+		{"UPDATE t SET n = day - # days\n ?", []any{"2026-01-02"}, false},
+		{"UPDATE t SET n = ? # days\n + day", []any{"2026-01-02"}, false},
+		{"UPDATE t SET n = 1 WHERE code = ? -- by code", []any{"a"}, true},
+		{"UPDATE t SET note = 'why?' WHERE code = ?", []any{"a"}, true},
 		{"UPDATE t SET n = ? /*! + day */", []any{"2026-01-02"}, false},
 		{"UPDATE t SET note = '?', n = day - ?", []any{"2026-01-02"}, false},
 		{"UPDATE t SET doc = JSON_ARRAY(?)", []any{1}, true},
 		{"UPDATE t SET doc = JSON_ARRAY(?)", []any{"a"}, false},
-		{"", []any{"a"}, false},
 	} {
-		assert.Equal(t, c.want, MayKeep(c.query, ArgumentTypes(c.query, c.args)), c.query)
+		assert.Equal(t, c.want, MayKeep(c.query, types.Of(c.query, c.args)), c.query)
 	}
 }
