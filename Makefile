@@ -189,7 +189,7 @@ compare: build ## the same orders under Qiao, Java Seata and seata-go; DATABASES
 	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go -C test/seatago test -run '^$$' -bench 'Orders/(?i)($(DATABASES))' -benchtime 1x -timeout 24h -args $(COMPARE)
 
 hotrow: build ## a Spring service with and without the starter: failures on one row, alone and beside Go, and the rate on rows of its own; HOTROW='-hot-for 30s -hot-orm jpa -hot-database PostgreSQL' changes the run (needs Maven)
-	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench 'HotRow|OwnRows' -benchtime 1x -timeout 24h -args $(HOTROW)
+	@QIAO_TEST_QIAO='$(CURDIR)/bin/qiao' go test ./test/javaclient -run '^$$' -bench Starter -benchtime 1x -timeout 24h -args $(HOTROW)
 
 overload: build ## a server on 15 % of a processor that is asked for three times what it can do: who is refused, how long the others take (needs root)
 	@script/overload $(OVERLOAD)

@@ -25,17 +25,28 @@ var (
 	hotRounds   = flag.Int("hot-rounds", 10, "the turns that both services take on rows of their own")
 )
 
-// startBoth starts the Spring service without Qiao's starter and with it, both with default settings, and warms them up.
-func startBoth(b *testing.B) (s *stock, plain, starter seller) {
-	s = openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
-	const quiet = "-Dlogging.level.root=off"
-	plain, starter = s.inJava(s.startJava(b, false, quiet)), s.inJava(s.startJava(b, true, quiet))
-	for style := range strings.SplitSeq(*hotStyles, ",") {
-		for _, service := range []seller{plain, starter} {
-			require.Empty(b, s.sell(b.Context(), service, onOwnRows(style, lasting(*hotFor/2))).failures)
+// warmupOrders let Java's optimizing compiler do its work in each service.
+const warmupOrders = 50_000
+
+var serviceNames = []string{"Seata", "starter"}
+
+// BenchmarkStarter compares a Spring service without Qiao's starter and with it, both with default settings.
+func BenchmarkStarter(b *testing.B) {
+	s := openStock(b, stack{*hotORM, *hotDatabase, *hotSeata})
+	// Tests start Java without its optimizing compiler, and with a small heap.
+	options := []string{"-XX:TieredStopAtLevel=4", "-XX:-UseSerialGC", "-XX:+UseG1GC", "-Xms1g", "-Xmx1g", "-Dlogging.level.root=off"}
+	plain, starter := s.inJava(s.startJava(b, false, options...)), s.inJava(s.startJava(b, true, options...))
+	styles := strings.Split(*hotStyles, ",")
+	for _, style := range styles {
+		for i, service := range []seller{plain, starter} {
+			result := s.sell(b.Context(), service, onOwnRows(style, times(int64(warmupOrders/len(styles)+1))))
+			require.Empty(b, result.failures)
+			fmt.Printf("%-13s %-7s  warm-up %s\n", style, serviceNames[i], result)
 		}
 	}
-	return s, plain, starter
+	s.checkBooks(b)
+	b.Run("HotRow", func(b *testing.B) { benchmarkHotRow(b, s, plain, starter) })
+	b.Run("OwnRows", func(b *testing.B) { benchmarkOwnRows(b, s, plain, starter) })
 }
 
 func lasting(d time.Duration) func() bool {
@@ -47,9 +58,8 @@ func onOwnRows(style string, more func() bool) load {
 	return load{*hotCallers, func(caller int) (order, bool) { return order{style: style, account: caller}, more() }}
 }
 
-// BenchmarkHotRow has a Spring service debit one row, alone and beside Go.
-func BenchmarkHotRow(b *testing.B) {
-	s, plain, starter := startBoth(b)
+// benchmarkHotRow has the Spring service debit one row, alone and beside Go.
+func benchmarkHotRow(b *testing.B, s *stock, plain, starter seller) {
 	sell := func(place seller, callers int, style string) sales {
 		return s.sell(b.Context(), place, onOneRow(callers, style, *hotPayment, lasting(*hotFor)))
 	}
@@ -60,15 +70,14 @@ func BenchmarkHotRow(b *testing.B) {
 			ofGo := make(chan sales)
 			go func() { ofGo <- sell(s.inGo, *hotGo, "transactional") }()
 			beside := sell(service, *hotCallers, style)
-			fmt.Printf("%-13s %-7s  alone %-28s beside Go %-28s Go %s\n", style, []string{"Seata", "starter"}[i], alone, beside, <-ofGo)
+			fmt.Printf("%-13s %-7s  alone %-28s beside Go %-28s Go %s\n", style, serviceNames[i], alone, beside, <-ofGo)
 			s.checkBooks(b)
 		}
 	}
 }
 
-// BenchmarkOwnRows shows what the starter costs without contention. The services take turns, since the machine's speed varies.
-func BenchmarkOwnRows(b *testing.B) {
-	s, plain, starter := startBoth(b)
+// benchmarkOwnRows shows what the starter costs without contention. The services take turns, since the machine's speed varies.
+func benchmarkOwnRows(b *testing.B, s *stock, plain, starter seller) {
 	for style := range strings.SplitSeq(*hotStyles, ",") {
 		rate := func(service seller) float64 {
 			result := s.sell(b.Context(), service, onOwnRows(style, lasting(*hotFor/5)))

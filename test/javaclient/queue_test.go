@@ -309,7 +309,7 @@ func (q queueTest) testSpareConnection(t *testing.T) {
 	assert.Empty(t, results[0].failures, "the first waiter")
 }
 
-// testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkHotRow tells that.
+// testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkStarter tells that.
 func (q queueTest) testOneRow(t *testing.T) {
 	for _, style := range orderStyles {
 		ofGo := make(chan sales)

@@ -40,8 +40,8 @@ func BenchmarkStores(b *testing.B) {
 	}{{"MariaDB", startOnMariaDB}, {"PostgreSQL", startOnPostgreSQL}, {"Redis", startOnRedis}} {
 		b.Run(store.name, func(b *testing.B) {
 			contenders := store.start(b)
-			for _, c := range contenders { // Java's compiler needs a while
-				c.load(b, 64, max(*loads, 20*time.Second))
+			for _, c := range contenders {
+				c.warmUp(b)
 			}
 			for _, callers := range []int{64, 256} {
 				for _, c := range contenders {
@@ -90,6 +90,14 @@ func (c *contender) load(b *testing.B, callers int, d time.Duration) *bench.Repo
 	require.NoError(b, err)
 	require.Zero(b, report.Errors, report.FirstError)
 	return report
+}
+
+// warmUp runs enough transactions for Java's optimizing compiler, and as many for ours, so that both stores are as used.
+func (c *contender) warmUp(b *testing.B) {
+	const transactions = 50_000
+	for done := 0; done < transactions; {
+		done += int(c.load(b, 64, 10*time.Second).Committed)
+	}
 }
 
 // measure reports the rate of answered commits, that of transactions whose phase two has
