@@ -18,9 +18,27 @@ const cleanBatch = 200
 // branch's calls: keep hours at least. Where Java participants share the table,
 // keep more than a day: their times are local, the fence's are UTC.
 func (f *Fence) Clean(ctx context.Context, keep time.Duration) (deleted int64, err error) {
+	return f.deleteOlder(ctx, keep, "status IN (?, ?, ?)", committed, rolledBack, suspended)
+}
+
+// CleanSteps deletes the records of saga steps that ran more than keep ago and were never compensated, and returns how
+// many. ([Fence.Clean] deletes the records of compensated steps.)
+//
+// Once a record is deleted, [Fence.Compensate] does nothing for that step and reports success, and a repeated
+// [Fence.Step] acts again. So keep must be longer than the time in which any saga may still be retried or compensated.
+func (f *Fence) CleanSteps(ctx context.Context, keep time.Duration) (deleted int64, err error) {
+	if keep <= 0 {
+		return 0, fmt.Errorf("clean fence table %s of steps: keep is %v; pass the longest time after which a saga may be compensated", f.table, keep)
+	}
+	return f.deleteOlder(ctx, keep, "status = ? AND xid LIKE ?", tried, stepPrefix+"%")
+}
+
+// deleteOlder deletes, in batches, the records that match condition and have not changed for keep.
+func (f *Fence) deleteOlder(ctx context.Context, keep time.Duration, condition string, args ...any) (deleted int64, err error) {
 	before := time.Now().Add(-keep).UTC().Format(timeFormat)
+	condition, args = "gmt_modified < @ AND "+condition, append([]any{before}, args...)
 	for {
-		n, err := f.cleanSome(ctx, before)
+		n, err := f.cleanSome(ctx, condition, args)
 		deleted += n
 		if err != nil {
 			return deleted, fmt.Errorf("clean fence table %s: %w", f.table, remedied(err))
@@ -31,8 +49,8 @@ func (f *Fence) Clean(ctx context.Context, keep time.Duration) (deleted int64, e
 	}
 }
 
-func (f *Fence) cleanSome(ctx context.Context, before string) (int64, error) {
-	keys, err := f.ended(ctx, before)
+func (f *Fence) cleanSome(ctx context.Context, condition string, args []any) (int64, error) {
+	keys, err := f.selectKeys(ctx, condition, args)
 	if err != nil || len(keys) == 0 {
 		return 0, err
 	}
@@ -44,11 +62,10 @@ func (f *Fence) cleanSome(ctx context.Context, before string) (int64, error) {
 	return result.RowsAffected()
 }
 
-// ended returns the keys of some ended branches: xid, branch id, xid, …
-func (f *Fence) ended(ctx context.Context, before string) (keys []any, err error) {
+// selectKeys returns the primary keys of one batch of records that match condition: xid, branch id, xid, …
+func (f *Fence) selectKeys(ctx context.Context, condition string, args []any) (keys []any, err error) {
 	rows, err := f.db.QueryContext(outside(ctx),
-		f.sql("SELECT xid, branch_id FROM "+f.table+f.whereOnAllShards("gmt_modified < @ AND status IN (?, ?, ?)")+" LIMIT ?"),
-		before, committed, rolledBack, suspended, cleanBatch)
+		f.sql("SELECT xid, branch_id FROM "+f.table+f.whereOnAllShards(condition)+" LIMIT ?"), append(args, cleanBatch)...)
 	if err != nil {
 		return nil, err
 	}
@@ -138,6 +155,9 @@ type CleanerConfig struct {
 	// Ended, when not nil, has records of calls with a compensation cleaned, too;
 	// give it tm.Manager.Ended. Without it they stay for ever. See Fence.CleanCalls.
 	Ended func(ctx context.Context, xid string) (bool, error)
+	// KeepSteps is how long the record of a saga step that was never compensated is kept. Zero means for ever, because
+	// a compensation that arrives after the deletion does nothing. See Fence.CleanSteps before you set it.
+	KeepSteps time.Duration
 	// Logger logs failures. Nil means slog.Default.
 	Logger *slog.Logger
 }
@@ -173,6 +193,10 @@ func clean(ctx context.Context, f *Fence, cfg CleanerConfig) {
 		_, err := f.Clean(ctx, cfg.Keep)
 		if cfg.Ended != nil {
 			_, failed := f.CleanCalls(ctx, cfg.Keep, cfg.Ended)
+			err = errors.Join(err, failed)
+		}
+		if cfg.KeepSteps > 0 {
+			_, failed := f.CleanSteps(ctx, cfg.KeepSteps)
 			err = errors.Join(err, failed)
 		}
 		if err != nil && ctx.Err() == nil {

@@ -1,9 +1,10 @@
-// Package fence makes TCC actions on an SQL database safe against repeated,
+// Package fence makes TCC actions and saga steps on an SQL database safe against repeated,
 // missing and late calls.
 //
 // Create the table (Apache Seata's tcc_fence_log) with [CreateTable], and a [Fence] with [New] or [NewPostgreSQL].
 // Behind the sharding proxy Arana, use [NewSharded].
 // [Guard] wraps an [Action] for tcc.Register, whose example shows this. [StartCleaner] deletes old records.
+// A service that a saga calls uses [Fence.Step] and [Fence.Compensate] instead of Guard.
 //
 // The fence writes one record for each branch, in the same local transaction as the action's changes. So confirm
 // and cancel act once (idempotence), a cancel without a try does nothing (empty rollback), and a try after its

@@ -28,7 +28,7 @@ const DefaultTable = "tcc_fence_log"
 // Errors of a fence. Match them with errors.Is.
 var (
 	// ErrSuspended means that the branch has been tried or cancelled before, so its try must not run (again). The
-	// transaction is rolling back.
+	// transaction is rolling back. From [Fence.Step], it means that the step's compensation has already arrived.
 	ErrSuspended = errors.New("the fence already has a record of the branch")
 	// ErrNotTried means that confirm found no record of a try. The action may run on another database than its try
 	// did, or the try failed and its error was dropped. Retryable.
@@ -137,30 +137,40 @@ func (f *Fence) sql(statement string) string {
 // the global transaction must roll back: the commit may or may not have happened,
 // and Cancel finds out.
 func (f *Fence) Try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
-	if !f.postgres && !f.sharded && !f.probed.Swap(true) { // the one proxy for PostgreSQL rejects the fence's statements
-		shardproxy.Warn(outside(ctx), f.db, false, f.table)
-	}
-	var refused error
 	begun := false
-	err := f.inTx(ctx, b, func(tx *sql.Tx) error {
-		if refused = f.insert(ctx, tx, b, tried); refused != nil {
-			return refused
-		}
+	existing, err := f.try(ctx, b, func(tx *sql.Tx) error {
 		begun = true
 		return fn(tx)
 	})
-	if err != nil && !begun && errors.Is(context.Cause(ctx), action.ErrRolledBack) {
+	switch {
+	case err == nil:
+		return nil
+	case !begun && errors.Is(context.Cause(ctx), action.ErrRolledBack):
 		return fmt.Errorf("try of branch %d of %s: %w, or gets one: its cancel has come: %w", b.ID, b.XID, ErrSuspended, err)
+	case existing != absent:
+		return fmt.Errorf("try of branch %d of %s: %w: %s", b.ID, b.XID, ErrSuspended, existing)
 	}
-	if refused != nil {
-		if s, lookErr := f.readStatus(ctx, b); lookErr == nil && s != absent {
-			return fmt.Errorf("try of branch %d of %s: %w: %s", b.ID, b.XID, ErrSuspended, s)
+	return fmt.Errorf("try of branch %d of %s: %w", b.ID, b.XID, err)
+}
+
+// try inserts the branch's record and runs fn, in one local transaction. If the insert fails and the branch already has
+// a record, try returns that record's status together with the error.
+func (f *Fence) try(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) (existing status, err error) {
+	if !f.postgres && !f.sharded && !f.probed.Swap(true) { // the one proxy for PostgreSQL rejects the fence's statements
+		shardproxy.Warn(outside(ctx), f.db, false, f.table)
+	}
+	insertFailed := false
+	err = f.inTx(ctx, b, func(tx *sql.Tx) error {
+		if err := f.insert(ctx, tx, b, tried); err != nil {
+			insertFailed = true
+			return err
 		}
+		return fn(tx)
+	})
+	if insertFailed {
+		existing, _ = f.readStatus(ctx, b) // if the read fails too, the caller reports the insert's error
 	}
-	if err != nil {
-		return fmt.Errorf("try of branch %d of %s: %w", b.ID, b.XID, err)
-	}
-	return nil
+	return existing, err
 }
 
 // Confirm runs fn in a local transaction that also records the branch as
@@ -228,7 +238,7 @@ func (f *Fence) cancel(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) err
 	}
 	found, err := f.end(ctx, b, rolledBack, fn)
 	if err == nil && !found {
-		err = errors.New("another order is ending the branch at this moment; repeat this order")
+		err = errConcurrentEnd
 	}
 	return err
 }
@@ -255,6 +265,9 @@ func (f *Fence) end(ctx context.Context, b rm.Branch, s status, fn func(tx *sql.
 	}
 	return found, err
 }
+
+// errConcurrentEnd means that another call changed the record between cancel's read and its update.
+var errConcurrentEnd = errors.New("another order is ending the branch at this moment; repeat this order")
 
 // errUnchanged ends a local transaction that has changed nothing.
 var errUnchanged = errors.New("nothing to change")
@@ -291,24 +304,31 @@ func (f *Fence) recordOf(b rm.Branch) (where string, args []any) {
 
 // readStatus reads the branch's committed status.
 func (f *Fence) readStatus(ctx context.Context, b rm.Branch) (status, error) {
-	where, key := f.recordOf(b)
-	query := f.sql("SELECT status FROM " + f.table + " WHERE " + where)
 	var s status
-	var err error
-	if f.sharded { // only a transaction stays on the connection that beginOnShard has tested
-		err = f.inTx(ctx, b, func(tx *sql.Tx) error { return scanStatus(tx.QueryRowContext(ctx, query, key...), &s) })
-	} else {
-		err = scanStatus(f.db.QueryRowContext(outside(ctx), query, key...), &s)
-	}
-	if err != nil {
-		return absent, fmt.Errorf("look at the fence record: %w", remedied(err))
+	if err := f.readColumn(ctx, b, "status", &s); err != nil {
+		return absent, err
 	}
 	return s, nil
 }
 
-// scanStatus leaves s as it is if there is no record.
-func scanStatus(row *sql.Row, s *status) error {
-	if err := row.Scan(s); !errors.Is(err, sql.ErrNoRows) {
+// readColumn scans one column of the branch's committed record into dest. It leaves dest unchanged if there is no record.
+func (f *Fence) readColumn(ctx context.Context, b rm.Branch, column string, dest any) error {
+	where, key := f.recordOf(b)
+	query := f.sql("SELECT " + column + " FROM " + f.table + " WHERE " + where)
+	var err error
+	if f.sharded { // only a transaction stays on the connection that beginOnShard has tested
+		err = f.inTx(ctx, b, func(tx *sql.Tx) error { return scanIfFound(tx.QueryRowContext(ctx, query, key...), dest) })
+	} else {
+		err = scanIfFound(f.db.QueryRowContext(outside(ctx), query, key...), dest)
+	}
+	if err != nil {
+		return fmt.Errorf("look at the fence record: %w", remedied(err))
+	}
+	return nil
+}
+
+func scanIfFound(row *sql.Row, dest any) error {
+	if err := row.Scan(dest); !errors.Is(err, sql.ErrNoRows) {
 		return err
 	}
 	return nil
@@ -316,7 +336,11 @@ func scanStatus(row *sql.Row, s *status) error {
 
 // inTx runs fn in a local transaction, which a panic of fn rolls back.
 func (f *Fence) inTx(ctx context.Context, b rm.Branch, fn func(tx *sql.Tx) error) error {
-	tx, err := f.begin(xid.Settling(ctx, b.XID))
+	owner := b.XID
+	if strings.HasPrefix(b.XID, stepPrefix) { // not a real XID: the saga's global transaction, if any, is in ctx
+		owner = xid.Owner(ctx)
+	}
+	tx, err := f.begin(xid.Settling(ctx, owner))
 	if err != nil {
 		return fmt.Errorf("begin a local transaction: %w", err)
 	}
