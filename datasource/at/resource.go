@@ -169,11 +169,15 @@ func (r *Resource) probe(ctx context.Context) error {
 		if err := r.checkSharedLocks(ctx, s); err != nil {
 			return err
 		}
-		id, err := r.source.Dialect.Open(ctx, s, r.cfg.ResourceID)
+		probes := &dialect.ProbeSession{Session: s}
+		id, err := r.source.Dialect.Open(ctx, probes, r.cfg.ResourceID)
 		if err != nil {
 			return err
 		}
-		r.source.ResourceID, r.origin.Fingerprint = id, r.source.Dialect.Fingerprint(ctx, s)
+		r.source.ResourceID, r.origin.Fingerprint = id, r.source.Dialect.Fingerprint(ctx, probes)
+		if err := probes.Err(); err != nil {
+			return err
+		}
 		if !r.source.Dialect.Capabilities().Pipelining {
 			return nil
 		}

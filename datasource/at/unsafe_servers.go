@@ -7,6 +7,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/internal/connbudget"
 	"github.com/qiao-tx/qiao/datasource/internal/dialect"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 )
 
@@ -51,8 +52,9 @@ func (r *Resource) checkSharedLocks(ctx context.Context, s dialect.Session) erro
 }
 
 // refuseOrWarn handles a server that earlier releases accepted. Only preset 2, which CommittedReads stands for, refuses it.
+// A check that was interrupted fails under every preset, because it may have missed a server that all presets refuse.
 func (r *Resource) refuseOrWarn(ctx context.Context, problem error) error {
-	if r.source.CommittedReads || ctx.Err() != nil {
+	if r.source.CommittedReads || ctx.Err() != nil || sqlerr.Transient(problem) {
 		return fmt.Errorf("datasource: %w", problem)
 	}
 	r.source.Warnings.WarnContext(ctx, "AT may be unsafe on this server, and preset 2 refuses it",

@@ -54,11 +54,15 @@ func (r *Resource) opensOnGalera() bool {
 
 // warnOfSeveralPrimaries reports a MySQL replication group in multi-primary mode. A member aborts a branch there if
 // another member changes one of its rows. MySQL does not always tell the session, whose next statement then commits by itself.
-func (r *Resource) warnOfSeveralPrimaries(ctx context.Context, log *slog.Logger) {
+func (r *Resource) warnOfSeveralPrimaries(ctx context.Context, log *slog.Logger) error {
 	var several bool
 	err := r.pool.QueryRowContext(ctx, "SELECT @@group_replication_group_name <> '' AND NOT @@group_replication_single_primary_mode").Scan(&several)
+	if sqlerr.Transient(err) {
+		return fmt.Errorf("ask whether the server is in a replication group: %w", err)
+	}
 	if err == nil && several { // other servers lack the variables
 		log.WarnContext(ctx, "XA is not atomic in a replication group whose members change the same rows: use the mode AT, or send all writes to one member",
 			"resource", protocol.HideCredentials(r.ID()))
 	}
+	return nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/qiao-tx/qiao/datasource/schema"
 	"github.com/qiao-tx/qiao/datasource/wrap"
 	"github.com/qiao-tx/qiao/internal/shardproxy"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/rm"
@@ -131,7 +132,9 @@ func (r *Resource) prepare(ctx context.Context, warnings *slog.Logger) error {
 		return err
 	}
 	if r.cfg.Dialect == schema.MySQL {
-		r.warnOfSeveralPrimaries(ctx, warnings)
+		if err := r.warnOfSeveralPrimaries(ctx, warnings); err != nil {
+			return err
+		}
 	}
 	r.pool.ReadServerLimit(ctx)
 	r.server.Start(ctx, failover.Config{Pool: r.pool.DB, Dialect: r.cfg.Dialect, ResourceID: r.ID(), Log: warnings})
@@ -156,7 +159,11 @@ func (r *Resource) check(ctx context.Context) error {
 		return err
 	}
 	postgres := r.cfg.Dialect == schema.PostgreSQL
-	if proxy, _ := shardproxy.Detect(ctx, r.pool, postgres); proxy != "" { // Vitess has no XA, so it fails the check in any case
+	proxy, detectErr := shardproxy.Detect(ctx, r.pool, postgres)
+	if proxy == "" && sqlerr.Transient(detectErr) {
+		return cmp.Or(err, detectErr)
+	}
+	if proxy != "" { // Vitess has no XA, so it fails the check in any case
 		refusal := fmt.Errorf("%w: the server is %s, which does not prepare branches: %s", ErrNotSupported, proxy, shardproxy.Remedy)
 		switch {
 		case err != nil:

@@ -13,6 +13,8 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
 // Remedy ends every message about such a proxy.
@@ -35,7 +37,7 @@ type Querier interface {
 // keyspace has several shards. An error means that the database may be sharded; the name then says what is known.
 func Detect(ctx context.Context, q Querier, postgres bool) (proxy string, err error) {
 	if postgres {
-		return detectForPostgreSQL(ctx, q), nil
+		return detectForPostgreSQL(ctx, q)
 	}
 	var version string
 	versionErr := q.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version)
@@ -43,8 +45,12 @@ func Detect(ctx context.Context, q Querier, postgres bool) (proxy string, err er
 		return ShardingSphere, nil
 	}
 	// Arana passes VERSION() on to a shard, where it may fail. The empty name means the session's tenant.
-	if _, err := readColumns(ctx, q, "SHOW NODES FROM ``", "cluster"); err == nil {
+	_, err = readColumns(ctx, q, "SHOW NODES FROM ``", "cluster")
+	if err == nil {
 		return Arana, nil
+	}
+	if sqlerr.Transient(err) {
+		return "", fmt.Errorf("ask whether the server is Arana: %w", err)
 	}
 	if versionErr != nil {
 		return "", fmt.Errorf("ask for the server's version: %w", versionErr)
@@ -52,16 +58,19 @@ func Detect(ctx context.Context, q Querier, postgres bool) (proxy string, err er
 	return detectVitess(ctx, q, version)
 }
 
-func detectForPostgreSQL(ctx context.Context, q Querier) string {
+func detectForPostgreSQL(ctx context.Context, q Querier) (string, error) {
 	if isPostgreSQL(ctx, q) {
-		return ""
+		return "", nil
 	}
 	// Here the version is the database's own. 5.1 cannot prepare this statement, and names its class in the error.
 	_, err := readColumns(ctx, q, "SHOW SHARDING TABLE RULES", "actual_data_nodes")
 	if err == nil || strings.Contains(err.Error(), "org.apache.shardingsphere.") {
-		return ShardingSphere
+		return ShardingSphere, nil
 	}
-	return ""
+	if sqlerr.Transient(err) {
+		return "", fmt.Errorf("ask whether the server is %s: %w", ShardingSphere, err)
+	}
+	return "", nil
 }
 
 // isPostgreSQL spares a real server the probe, which it would log as an error. ShardingSphere-Proxy cannot parse nested

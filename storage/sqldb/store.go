@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/storage"
 	"github.com/qiao-tx/qiao/storage/shared"
 )
@@ -159,18 +160,23 @@ func (s *Store) prepare(ctx context.Context, cfg Config) (err error) {
 // probe asks the database what it cannot be told.
 func (s *Store) probe(ctx context.Context) (err error) {
 	var galera bool
-	if s.dialect.galera != "" { // an error says that the database has no such clusters
-		_ = query(ctx, s.db, s.dialect.statement(s.dialect.galera), func(rows *sql.Rows) error { return rows.Scan(&galera) })
+	if s.dialect.galera != "" {
+		if err := s.readSetting(ctx, s.dialect.galera, &galera); err != nil {
+			return err
+		}
 	}
 	if galera {
 		d := *s.dialect
 		d.scripts, d.alone = false, true
 		s.dialect = &d
 	}
-	// A database that only speaks like one of these may not have the settings.
-	_ = query(ctx, s.db, s.dialect.statement(s.dialect.lossy), func(rows *sql.Rows) error { return rows.Scan(&s.lossy) })
+	if err := s.readSetting(ctx, s.dialect.lossy, &s.lossy); err != nil {
+		return err
+	}
 	for i := 0; i < 8 && !s.splits; i++ { // a proxy may choose another server each time
-		_ = query(ctx, s.db, s.dialect.statement(s.dialect.replica), func(rows *sql.Rows) error { return rows.Scan(&s.splits) })
+		if err := s.readSetting(ctx, s.dialect.replica, &s.splits); err != nil {
+			return err
+		}
 	}
 	if s.indexes, err = findLockIndexes(ctx, s.db, s.dialect); err != nil {
 		return err
@@ -187,6 +193,16 @@ func (s *Store) probe(ctx context.Context) (err error) {
 	}
 	if s.packet < minPacket {
 		return fmt.Errorf("%w: max_allowed_packet is %d; set it to %d or more", ErrConfig, s.packet, int64(minPacket))
+	}
+	return nil
+}
+
+// readSetting scans the answer to a query for a server setting into dest. If the server lacks the setting or refuses the
+// query, dest is unchanged. Only a transient failure is an error.
+func (s *Store) readSetting(ctx context.Context, text string, dest any) error {
+	err := query(ctx, s.db, s.dialect.statement(text), func(rows *sql.Rows) error { return rows.Scan(dest) })
+	if sqlerr.Transient(err) {
+		return fmt.Errorf("%w: read the server's settings: %w", ErrConfig, err)
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource/schema"
+	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -50,25 +51,41 @@ func topologyOf(ctx context.Context, conn *sql.Conn, d schema.Dialect) (topology
 	if d == schema.PostgreSQL {
 		return topology{identity: postgresIdentity, readShared: readCatalog}, nil
 	}
-	variable := func(name string) (value string) {
-		_ = conn.QueryRowContext(ctx, "SHOW GLOBAL VARIABLES LIKE '"+name+"'").Scan(&name, &value) // it may not exist
-		return value
-	}
 	var version string
 	if err := conn.QueryRowContext(ctx, "SELECT VERSION()").Scan(&version); err != nil {
 		return topology{}, err
 	}
-	switch {
-	case distributed.MatchString(version):
+	if distributed.MatchString(version) {
 		return topology{}, nil
-	case variable("wsrep_on") == "ON":
+	}
+	galera, err := readVariable(ctx, conn, "wsrep_on")
+	switch {
+	case err != nil:
+		return topology{}, err
+	case galera == "ON":
 		return topology{readShared: readGalera}, nil
 	case strings.Contains(version, "MariaDB"):
 		return topology{identity: mariaDBIdentity}, nil
-	case variable("group_replication_group_name") != "":
+	}
+	group, err := readVariable(ctx, conn, "group_replication_group_name")
+	switch {
+	case err != nil:
+		return topology{}, err
+	case group != "":
 		return topology{readShared: readGroup}, nil
 	}
 	return topology{identity: mysqlIdentity}, nil
+}
+
+// readVariable returns a global variable of MySQL, or "" if the server lacks it or refuses the query. Only a transient
+// failure is an error.
+func readVariable(ctx context.Context, conn *sql.Conn, name string) (string, error) {
+	var value string
+	err := conn.QueryRowContext(ctx, "SHOW GLOBAL VARIABLES LIKE '"+name+"'").Scan(new(string), &value)
+	if sqlerr.Transient(err) {
+		return "", err
+	}
+	return value, nil
 }
 
 func readCatalog(ctx context.Context, conn *sql.Conn, seen *ext.Sighting) error {

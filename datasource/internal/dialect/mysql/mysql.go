@@ -73,7 +73,8 @@ func (d *Dialect) Open(ctx context.Context, s dialect.Session, resourceID string
 	d.caps.InsertReturns = insertReturns.MatchString(dialect.Text(rows[0][2]))
 
 	// A Galera node may abort a transaction between two statements of one text, report nothing, and run the rest.
-	// Servers without these features do not know the variables.
+	// Servers without these features do not know the variables. The errors can be ignored here, because the caller's
+	// dialect.ProbeSession reports the transient ones.
 	galera, _ := dialect.QueryText(ctx, s, "SELECT @@wsrep_on")
 	native, _ := dialect.QueryText(ctx, s, "SELECT @@innodb_native_foreign_keys")
 	d.caps.Pipelining, d.caps.ReplaceKeepsReferences = galera != "1", native == "0"

@@ -1,0 +1,28 @@
+package sqldb
+
+import (
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// If a killed query counted as "no Galera cluster", the store would send scripts that a Galera node can commit in part.
+func TestAnInterruptedProbeIsAnError(t *testing.T) {
+	opened := open(t, Config{Type: "mariadb", DSN: testenv.MariaDB(t), CreateTables: true})
+	for name, replace := range map[string]func(d *dialect, query string){
+		"galera":  func(d *dialect, query string) { d.galera = query },
+		"lossy":   func(d *dialect, query string) { d.lossy = query },
+		"replica": func(d *dialect, query string) { d.replica = query },
+	} {
+		probe := func(query string) error {
+			d := *opened.dialect
+			replace(&d, query)
+			s := &Store{dialect: &d, db: opened.db, timeout: opened.timeout, widths: opened.widths}
+			return s.probe(t.Context())
+		}
+		require.NoError(t, probe("SELECT @@no_such_variable"), name)
+		require.ErrorContains(t, probe("KILL QUERY CONNECTION_ID()"), "Error 1317", name)
+	}
+}
