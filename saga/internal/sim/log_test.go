@@ -25,6 +25,8 @@ CREATE TRIGGER owner_inserted AFTER INSERT ON qiao_saga_owner BEGIN INSERT INTO 
 	('owner', new.machine_inst_id, new.node); END;
 CREATE TRIGGER owner_updated AFTER UPDATE ON qiao_saga_owner BEGIN INSERT INTO changes (kind, instance, a) VALUES
 	('owner', new.machine_inst_id, new.node); END;
+CREATE TRIGGER owner_deleted AFTER DELETE ON qiao_saga_owner BEGIN INSERT INTO changes (kind, instance) VALUES
+	('owner deleted', old.machine_inst_id); END;
 `
 
 // maxRows is how many rows one step, or one compensation, may have.
@@ -118,6 +120,8 @@ func (w *world) readChanges(p *process) {
 			w.instanceChanged(p, i, machine.Status(c[4]), machine.Status(c[5]), c[6] == "1")
 		case "owner":
 			later = append(later, func() { w.ownerChanged(p, id, c[2]) })
+		case "owner deleted":
+			later = append(later, func() { w.ownerDeleted(id) })
 		case "row":
 			r := &row{id: c[2], name: c[3], kind: history.Kind(c[4]), status: machine.Status(c[5]), undoes: c[6], repeats: c[7], due: dueIn(c[8])}
 			w.rowChanged(p, w.instances[id], r)
@@ -129,6 +133,7 @@ func (w *world) readChanges(p *process) {
 	for _, f := range later {
 		f()
 	}
+	w.checkOwnerRows(p)
 }
 
 var until = regexp.MustCompile(`"until":"([^"]+)"`)
@@ -203,6 +208,14 @@ func (w *world) ownerChanged(p *process, id, node string) {
 			w.saw("a saga changes its node")
 		}
 		i.order.owner = node
+		i.order.hasOwnerRow = true
+	}
+}
+
+// ownerDeleted follows the deletion of a row of qiao_saga_owner. It ignores notices, whose keys are not ids of instances.
+func (w *world) ownerDeleted(id string) {
+	if i := w.instances[id]; i != nil && i == i.order.root {
+		i.order.hasOwnerRow = false
 	}
 }
 

@@ -26,9 +26,12 @@ type plan struct {
 	sticky      bool
 	lostAnswers float64
 	faults      []fault
+	// awaitsOwners: after the faults, the world waits until every saga is run by its owner. Other worlds leap to the
+	// next timer at once, which may find a saga in the middle of a takeover.
+	awaitsOwners bool
 }
 
-func (w *world) drawPlan() {
+func (w *world) drawPlan(seed uint64) {
 	s := w.scheduler
 	s.slowness = pick(s, 0, 0.01, 0.1)
 	w.plan = plan{
@@ -40,6 +43,7 @@ func (w *world) drawPlan() {
 		retryMax:       pick(s, 0, 0, time.Second),
 		sticky:         w.chance(0.3),
 		lostAnswers:    pick(s, 0, 0, 0.005, 0.03),
+		awaitsOwners:   seed%4 == 3,
 	}
 	if w.plan.machines[0].name == "trip" {
 		w.plan.machines = append(w.plan.machines, flight)
@@ -71,6 +75,8 @@ type order struct {
 	owner    string
 	deadline time.Time
 	books    []*entry
+	// hasOwnerRow is whether qiao_saga_owner has its row now. owner keeps the last node after the row is deleted.
+	hasOwnerRow bool
 
 	// failed: a step has failed, or a wait has timed out.
 	failed bool

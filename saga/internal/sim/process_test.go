@@ -43,6 +43,7 @@ type process struct {
 	held []func()
 	// pauses and logErrors count its freezes and leaps, and the faults of the log that it has met.
 	pauses, logErrors int
+	leaseWatch        leaseWatch
 }
 
 func (p *process) String() string { return p.name }
@@ -140,7 +141,7 @@ func (p *process) main() {
 
 func (p *process) serve(db *sql.DB) error {
 	w, ctx := p.world, p.life
-	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: p.node, Location: time.UTC})
+	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: p.node, Location: time.UTC, Lease: lease})
 	if err != nil {
 		return err
 	}

@@ -41,6 +41,8 @@ type world struct {
 
 	leaping   atomic.Bool
 	afterLeap []func()
+	// watchingLeases is false while a leap has stopped watchLeases.
+	watchingLeases bool
 }
 
 // simulate runs the world of a seed. It must be called in a bubble of synctest.
@@ -55,7 +57,7 @@ func simulate(seed uint64) *transcript {
 		return w.transcript
 	}
 	defer w.close()
-	w.drawPlan()
+	w.drawPlan(seed)
 	w.startCoordinator()
 	w.pollCoordinator()
 	w.calm = true
@@ -63,6 +65,7 @@ func simulate(seed uint64) *transcript {
 		w.spawn(slot, fmt.Sprintf("%c", 'a'+slot), "")
 	}
 	w.runUntil(time.Minute, w.healthy)
+	w.watchLeases()
 	idle := goroutines()
 	w.calm = false
 	for n := range 1 + w.IntN(3) {
@@ -153,6 +156,9 @@ func (w *world) leap(d time.Duration) {
 		w.after(w.latency(), run)
 	}
 	w.afterLeap = nil
+	if !w.watchingLeases {
+		w.watchLeases()
+	}
 }
 
 // afterLive is after for an event that must not happen during a leap.
@@ -191,6 +197,9 @@ func (w *world) finish() {
 	})
 	if !recovered {
 		w.fail("stuck", "the replicas do not come back")
+	}
+	if w.plan.awaitsOwners {
+		w.checkOwnersRun()
 	}
 	for !w.halted {
 		rests := w.runUntil(patience, func() bool {
