@@ -8,6 +8,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"modernc.org/sqlite"
 
@@ -104,11 +105,14 @@ func (c connector) Connect(context.Context) (driver.Conn, error) { return &conne
 func (c connector) Driver() driver.Driver                        { return nil }
 
 // connection injects the faults of the log. A statement outside of a transaction, or a whole transaction, takes a turn.
+// On a slow log, the answer then comes after one round trip for each statement.
 type connection struct {
 	p             *process
 	inTransaction bool
 	// wrote: the transaction has changed more than a lease.
 	wrote bool
+	// roundTrips counts the statements since the last turn, and writes all those that have changed more than a lease.
+	roundTrips, writes int
 }
 
 func (c *connection) run(ctx context.Context, text string, args []driver.NamedValue) (*result, error) {
@@ -118,7 +122,9 @@ func (c *connection) run(ctx context.Context, text string, args []driver.NamedVa
 		if err := c.reach(ctx, name); err != nil {
 			return nil, err
 		}
+		c.roundTrips = 0
 	}
+	c.roundTrips++
 	switch {
 	case strings.HasPrefix(text, "BEGIN"):
 		c.inTransaction = true
@@ -126,9 +132,10 @@ func (c *connection) run(ctx context.Context, text string, args []driver.NamedVa
 	case text == "ROLLBACK":
 		c.inTransaction = false
 	case text == "COMMIT":
-		return &result{}, c.commit(name)
+		return &result{}, c.commit(ctx, name)
 	case !isQuery(text) && !strings.Contains(text, " qiao_saga_node "):
 		c.wrote = true
+		c.countWrite()
 	}
 	r, err := w.db.run(text, args)
 	if c.inTransaction {
@@ -137,7 +144,14 @@ func (c *connection) run(ctx context.Context, text string, args []driver.NamedVa
 	if !isQuery(text) && text != "ROLLBACK" {
 		w.readChanges(c.p)
 	}
-	return r, errors.Join(err, c.answer(name))
+	return r, errors.Join(err, c.answer(ctx, name))
+}
+
+func (c *connection) countWrite() {
+	c.writes++
+	if busiest := c.p.busiestWriter; busiest == nil || c.writes > busiest.writes {
+		c.p.busiestWriter = c
+	}
 }
 
 // reach takes a request to the database.
@@ -151,6 +165,9 @@ func (c *connection) reach(ctx context.Context, name func() string) error {
 		switch {
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case p.stall != nil && p.stall.connection == c:
+			p.await(ctx, p.stall.over)
+			continue
 		case o == nil:
 			return nil
 		case !o.silent:
@@ -164,14 +181,18 @@ func (c *connection) reach(ctx context.Context, name func() string) error {
 }
 
 // answer takes a result back. Most answers arrive within their turn, which is cheaper.
-func (c *connection) answer(name func() string) error {
+func (c *connection) answer(ctx context.Context, name func() string) error {
 	p, w := c.p, c.p.world
 	lost := w.faulty(w.plan.lostAnswers)
 	if lost {
 		p.logErrors++
 		w.note(p, "loses an answer of the log")
 	}
-	if (p.dead() || p.frozen || w.chance(0.1)) && !p.turn(name) {
+	if w.roundTrip > 0 {
+		if err := c.awaitRoundTrips(ctx, name); err != nil {
+			return err
+		}
+	} else if (p.dead() || p.frozen || w.chance(0.1)) && !p.turn(name) {
 		return errDead
 	}
 	if lost {
@@ -180,7 +201,18 @@ func (c *connection) answer(name func() string) error {
 	return nil
 }
 
-func (c *connection) commit(name func() string) error {
+// awaitRoundTrips charges the time of the statements that ran in the last turn. As with a real driver, a caller whose
+// context ends meanwhile gets an error, although the statements have taken effect.
+func (c *connection) awaitRoundTrips(ctx context.Context, name func() string) error {
+	p := c.p
+	p.sleep(ctx, time.Duration(c.roundTrips)*p.world.roundTrip)
+	if !p.turn(name) {
+		return errDead
+	}
+	return ctx.Err()
+}
+
+func (c *connection) commit(ctx context.Context, name func() string) error {
 	p, w := c.p, c.p.world
 	c.inTransaction = false
 	if c.wrote && w.faulty(2*w.plan.lostAnswers) {
@@ -193,7 +225,7 @@ func (c *connection) commit(name func() string) error {
 		w.readChanges(p)
 		w.springTrap(p)
 	}
-	return c.answer(name)
+	return c.answer(ctx, name)
 }
 
 // breakAtCommit ends a transaction in either way, and does not tell which.

@@ -36,6 +36,11 @@ func (w *world) springTrap(p *process) {
 
 // lasting schedules the end of a fault, which comes at the latest when all faults stop.
 func (w *world) lasting(end func()) {
+	w.repairAfter(pick(w.scheduler, w.between(time.Second/10, 5*time.Second), w.between(5*time.Second, 25*time.Second), w.between(25*time.Second, 50*time.Second)), end)
+}
+
+// repairAfter calls end after d, or when all faults stop if that is earlier.
+func (w *world) repairAfter(d time.Duration, end func()) {
 	ended := false
 	once := func() {
 		if !ended {
@@ -44,7 +49,7 @@ func (w *world) lasting(end func()) {
 		}
 	}
 	w.repairs = append(w.repairs, once)
-	w.after(pick(w.scheduler, w.between(time.Second/10, 5*time.Second), w.between(5*time.Second, 25*time.Second), w.between(25*time.Second, 50*time.Second)), once)
+	w.after(d, once)
 }
 
 // nextNode names the successor of p: as in a StatefulSet, or as in a Deployment.
@@ -94,7 +99,12 @@ func (w *world) deploy(p *process) {
 }
 
 func (w *world) replace(p *process, lacks string) {
-	grace := pick(w.scheduler, 0, time.Second, 10*time.Second)
+	w.beginClose(p, pick(w.scheduler, 0, time.Second, 10*time.Second))
+	w.startSuccessor(p, w.nextNode(p), lacks, w.between(0, 2*time.Second))
+}
+
+// beginClose makes p close its engine, which gets the time grace to finish and release its sagas.
+func (w *world) beginClose(p *process, grace time.Duration) {
 	w.note(p, "closes within %v", grace)
 	w.saw("a deploy")
 	p.ready = false
@@ -102,7 +112,10 @@ func (w *world) replace(p *process, lacks string) {
 	case p.closing <- grace:
 	default:
 	}
-	node := w.nextNode(p)
+}
+
+// startSuccessor starts a process in p's slot after a delay.
+func (w *world) startSuccessor(p *process, node, lacks string, delay time.Duration) {
 	var start func()
 	start = func() {
 		if node == p.node && !p.dead() { // two processes must not share a name
@@ -111,7 +124,7 @@ func (w *world) replace(p *process, lacks string) {
 		}
 		w.restart(p, node, lacks)
 	}
-	w.after(w.between(0, 2*time.Second), start)
+	w.after(delay, start)
 }
 
 // completeBuild replaces a replica that lacks code.
@@ -186,6 +199,7 @@ func (w *world) stopFaults() {
 	w.note("world", "the faults stop")
 	w.calm = true
 	w.slowness = 0
+	w.roundTrip = 0
 	for _, repair := range w.repairs {
 		repair()
 	}

@@ -206,6 +206,9 @@ func (w *world) ownerChanged(p *process, id, node string) {
 		if i.order.owner != "" && i.order.owner != node && i.live {
 			w.note(p, "gives %s to %.10s", i.name, node)
 			w.saw("a saga changes its node")
+			if w.onTakeover != nil && node == p.node {
+				w.onTakeover(p)
+			}
 		}
 		i.order.owner = node
 		i.order.hasOwnerRow = true

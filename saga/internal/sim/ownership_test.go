@@ -112,7 +112,8 @@ func (w *world) checkLease(p *process) {
 	switch renewed := watch.expires.Add(-lease); {
 	case now.Before(watch.expires):
 	case renewed.After(watch.excused):
-		w.fail("lapsed lease", "%v is healthy, but has not renewed its lease for %v", p, now.Sub(renewed).Round(time.Millisecond))
+		w.fail("lapsed lease", "%v is healthy, but has not renewed its lease for %v; a round trip to the log takes %v",
+			p, now.Sub(renewed).Round(time.Millisecond), w.roundTrip)
 	case now.Sub(watch.excused) > rejoinLimit:
 		w.fail("lapsed lease", "%v has no lease %v after its last fault", p, rejoinLimit)
 	}
@@ -120,7 +121,7 @@ func (w *world) checkLease(p *process) {
 
 // canRenewLease reports whether p serves users, reaches the log, and is the only live process with its node name.
 func (w *world) canRenewLease(p *process) bool {
-	if !p.ready || p.dead() || p.frozen || w.logOutage.of(p) != nil {
+	if !p.ready || p.dead() || p.frozen || p.stall != nil || w.logOutage.of(p) != nil {
 		return false
 	}
 	return !slices.ContainsFunc(w.processes, func(other *process) bool { return other != p && other.node == p.node && !other.dead() })

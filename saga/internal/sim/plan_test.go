@@ -43,13 +43,18 @@ func (w *world) drawPlan(seed uint64) {
 		retryMax:       pick(s, 0, 0, time.Second),
 		sticky:         w.chance(0.3),
 		lostAnswers:    pick(s, 0, 0, 0.005, 0.03),
-		awaitsOwners:   seed%4 == 3,
+		awaitsOwners:   isCrowded(seed) || seed%4 == 3,
 	}
 	if w.plan.machines[0].name == "trip" {
 		w.plan.machines = append(w.plan.machines, flight)
 	}
 	for range 1 + w.IntN(4) {
 		w.plan.faults = append(w.plan.faults, pick(s, faults...))
+	}
+	if isCrowded(seed) {
+		// Frequent long latencies would add to the slow log, and frequent lost answers would excuse every lapsed lease.
+		s.slowness = min(s.slowness, 0.01)
+		w.plan.lostAnswers = min(w.plan.lostAnswers, 0.005)
 	}
 	p := &w.plan
 	w.note("plan", "time-outs %v and %v, short at the coordinator %v, no branches %v, longest retry %v, sticky %v, lost answers %v",

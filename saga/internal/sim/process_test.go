@@ -44,6 +44,10 @@ type process struct {
 	// pauses and logErrors count its freezes and leaps, and the faults of the log that it has met.
 	pauses, logErrors int
 	leaseWatch        leaseWatch
+
+	// busiestWriter is its connection with the most writes, and stall is set while a connection hangs.
+	busiestWriter *connection
+	stall         *stall
 }
 
 func (p *process) String() string { return p.name }

@@ -21,6 +21,7 @@ var (
 	seeds     = flag.Uint64("seeds", 0, "how many worlds to simulate, instead of a sample")
 	first     = flag.Uint64("first", 1, "the first of these seeds")
 	seed      = flag.Uint64("seed", 0, "simulate only this world, and with -v print its transcript")
+	crowded   = flag.Bool("crowded", false, "of these seeds, simulate only the crowded worlds")
 	keepGoing = flag.Bool("keep-going", false, "go on after a seed has failed")
 )
 
@@ -55,6 +56,7 @@ var situations = []string{
 	"a kill", "a freeze", "a deploy", "an outage of the log", "an outage of the coordinator", "a signal is delivered", "a timer fires",
 	"a saga changes its node", "a running saga's rollback is accepted", "a saga times out after more than a month",
 	"the coordinator times out early", "a compensation reuses its row", "a saga waits after Forward",
+	"a crowd", "a connection stalls", "the winner of a race fails",
 	"a success of loan", "a rollback of loan", "a success of trip", "a rollback of trip", "a success of basket", "a rollback of basket",
 }
 
@@ -77,21 +79,26 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	seen := map[string]int{}
+	var worlds int
 	var months float64
 	for seed := *first; seed < *first+seedCount(); seed++ {
+		if *crowded && !isCrowded(seed) {
+			continue
+		}
 		result := run(t, seed)
 		requireNoViolation(t, seed, result)
 		for situation, n := range result.seen {
 			seen[situation] += n
 		}
+		worlds++
 		months += float64(result.length()) / float64(month)
 	}
-	t.Logf("%d seeds, %.0f months", seedCount(), months)
+	t.Logf("%d seeds, %.0f months", worlds, months)
 	for _, situation := range slices.Sorted(maps.Keys(seen)) {
 		t.Logf("%7d × %s", seen[situation], situation)
 	}
 	for _, situation := range situations {
-		if seen[situation] == 0 && seedCount() >= sampleSize {
+		if seen[situation] == 0 && seedCount() >= sampleSize && !*crowded {
 			t.Errorf("it never happened: %s", situation)
 		}
 	}
@@ -105,6 +112,19 @@ func TestRareWorlds(t *testing.T) {
 		9356, // a rollback arrives while a commit restarts the saga
 	} {
 		requireNoViolation(t, seed, run(t, seed))
+	}
+}
+
+// Each of these crowded worlds has found a fault in the hand-over of sagas.
+func TestCrowdedWorlds(t *testing.T) {
+	for _, world := range []struct {
+		name string
+		seed uint64
+	}{
+		{"a heartbeat is due while a group with a repeated key is written", 7},     // found "lapsed lease"
+		{"a queued restart is refused after its node has taken the saga over", 17}, // found "no owner"
+	} {
+		t.Run(world.name, func(t *testing.T) { requireNoViolation(t, world.seed, run(t, world.seed)) })
 	}
 }
 

@@ -100,7 +100,7 @@ func (l *logLines) Handle(_ context.Context, r slog.Record) error {
 	text, subject := r.Level.String()+" "+r.Message, r.Message
 	for a := range r.Attrs {
 		text += " " + a.String()
-		if a.Key == "saga" || a.Key == "xid" {
+		if a.Key == "saga" || a.Key == "xid" || a.Key == "for" && a.Value.Kind() == slog.KindString { // "for" names a saga, or is a duration
 			subject += a.String()
 		}
 	}

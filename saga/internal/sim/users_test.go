@@ -15,7 +15,11 @@ const lateReturn = 2 * time.Second
 
 // request calls the engine of any replica. then gets the turn and the call's error, unless the process dies first.
 func (w *world) request(o *order, what string, call func(context.Context, *process) error, then func(error)) {
-	p := w.anyReplica()
+	w.requestOn(w.anyReplica(), o, what, call, then)
+}
+
+// requestOn is request for a given replica. p is nil if no replica serves users.
+func (w *world) requestOn(p *process, o *order, what string, call func(context.Context, *process) error, then func(error)) {
 	if p == nil {
 		then(errNobody)
 		return
@@ -54,10 +58,14 @@ func (p *process) timed(what string, timeout time.Duration, call func(context.Co
 
 // start starts a saga, and tries again with its business key.
 func (w *world) start(o *order, attempts int) {
-	if w.calm {
-		return
+	if !w.calm {
+		w.startOn(w.anyReplica(), o, attempts)
 	}
-	w.request(o, "Start", func(ctx context.Context, p *process) (err error) {
+}
+
+// startOn is start with the first attempt on a given replica.
+func (w *world) startOn(p *process, o *order, attempts int) {
+	w.requestOn(p, o, "Start", func(ctx context.Context, p *process) (err error) {
 		options := saga.StartOptions{BusinessKey: o.key}
 		switch {
 		case o.kind == p.lacks:
@@ -152,7 +160,7 @@ func (w *world) accept(o *order) {
 
 // mustAccept is called before p gets a request to roll back. Its result tells afterwards whether p had no excuse to refuse.
 func (p *process) mustAccept(i *instance) func() bool {
-	if i == nil || !p.ready {
+	if i == nil || !p.ready || p.stall != nil {
 		return func() bool { return false }
 	}
 	o := i.order

@@ -36,6 +36,10 @@ type world struct {
 	logOutage, coordinatorOutage *outage
 	trap                         fault
 	repairs                      []func()
+	// roundTrip is the time that each statement of the log takes. It is zero unless the log is slow.
+	roundTrip time.Duration
+	// onTakeover, if set, is called when a process has made itself the owner of another node's saga.
+	onTakeover func(*process)
 	// calm: the faults have stopped.
 	calm bool
 
@@ -58,6 +62,10 @@ func simulate(seed uint64) *transcript {
 	}
 	defer w.close()
 	w.drawPlan(seed)
+	var crowd crowdPlan
+	if isCrowded(seed) {
+		crowd = w.drawCrowd(seed)
+	}
 	w.startCoordinator()
 	w.pollCoordinator()
 	w.calm = true
@@ -68,11 +76,10 @@ func simulate(seed uint64) *transcript {
 	w.watchLeases()
 	idle := goroutines()
 	w.calm = false
-	for n := range 1 + w.IntN(3) {
-		if n > 0 {
-			w.leapAhead()
-		}
-		w.episode()
+	if isCrowded(seed) {
+		w.crowdedEpisode(crowd)
+	} else {
+		w.ordinaryEpisodes()
 	}
 	w.stopFaults()
 	w.finish()
@@ -97,6 +104,16 @@ func (w *world) close() {
 	}
 	if err := w.db.close(); err != nil {
 		w.fail("simulator", "close the database: %v", err)
+	}
+}
+
+// ordinaryEpisodes runs up to three episodes, with leaps between them.
+func (w *world) ordinaryEpisodes() {
+	for n := range 1 + w.IntN(3) {
+		if n > 0 {
+			w.leapAhead()
+		}
+		w.episode()
 	}
 }
 
