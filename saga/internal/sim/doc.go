@@ -56,6 +56,7 @@
 // holds no locks meanwhile, so a heartbeat on its own connection never waits for the node's row.
 //
 // A stand-in sends the messages of package client. All replicas are of this release, and share one clock.
+//
 // The runtime's choices in a select and its order of maps have no seed, so one world in several hundred can take more
-// than one course, and crowded worlds do so more often. If a failure does not repeat, add -count 20.
+// than one course. Crowded worlds do so more often. If a failure does not repeat, add -count 20.
 package sim
