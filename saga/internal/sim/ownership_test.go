@@ -71,6 +71,9 @@ type leaseWatch struct {
 	excused time.Time
 	// faults is the sum of the process's pauses and logErrors at the last check.
 	faults int
+	// sharedName: a replaced process with the same node name was alive beside this one. If both were thought dead, the
+	// old process may rejoin first. The new one then stays fenced off until it is restarted, as documented.
+	sharedName bool
 }
 
 // watchLeases checks the leases of all replicas at an interval. It stops during a leap, and leap starts it again.
@@ -91,7 +94,9 @@ func (w *world) watchLeases() {
 func (w *world) checkLease(p *process) {
 	watch, now := &p.leaseWatch, time.Now()
 	faults := p.pauses + p.logErrors
-	if faults != watch.faults || !w.canRenewLease(p) {
+	sharesName := slices.ContainsFunc(w.processes, func(other *process) bool { return other != p && other.node == p.node && !other.dead() })
+	watch.sharedName = watch.sharedName || sharesName
+	if faults != watch.faults || sharesName || !w.canRenewLease(p) {
 		watch.faults = faults
 		watch.excused = now
 		return
@@ -114,15 +119,12 @@ func (w *world) checkLease(p *process) {
 	case renewed.After(watch.excused):
 		w.fail("lapsed lease", "%v is healthy, but has not renewed its lease for %v; a round trip to the log takes %v",
 			p, now.Sub(renewed).Round(time.Millisecond), w.roundTrip)
-	case now.Sub(watch.excused) > rejoinLimit:
+	case now.Sub(watch.excused) > rejoinLimit && !watch.sharedName:
 		w.fail("lapsed lease", "%v has no lease %v after its last fault", p, rejoinLimit)
 	}
 }
 
-// canRenewLease reports whether p serves users, reaches the log, and is the only live process with its node name.
+// canRenewLease reports whether p serves users and reaches the log on all of its connections.
 func (w *world) canRenewLease(p *process) bool {
-	if !p.ready || p.dead() || p.frozen || p.stall != nil || w.logOutage.of(p) != nil {
-		return false
-	}
-	return !slices.ContainsFunc(w.processes, func(other *process) bool { return other != p && other.node == p.node && !other.dead() })
+	return p.ready && !p.dead() && !p.frozen && p.stall == nil && w.logOutage.of(p) == nil
 }
