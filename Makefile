@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist topologies tenants isolated newest bench orders reads compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated newest bench orders reads compare hotrow overload docs chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -14,6 +14,7 @@ SHOP ?=
 BENCH ?=
 ORDERS ?= --workload all
 READS ?=
+SAGAS ?=
 COMPARE ?=
 DATABASES ?= MariaDB|MySQL|PostgreSQL
 OVERLOAD ?=
@@ -197,6 +198,9 @@ reads: build ## a GORM shop's reads as plain SQL, under AT with each preset, and
 
 coexist: ## how long backups and migrations wait beside plain SQL, AT and XA; DATABASES=MariaDB chooses
 	@go test ./test/coexist -run '^$$' -bench 'Neighbours/(?i)($(DATABASES))' -benchtime 1x -timeout 2h
+
+sagas: ## the rate and round trips of sagas beside a minimal logged saga, with network delays; DATABASES=MariaDB SAGAS='-delays 1ms,5ms -callers 64 -duration 10s' chooses
+	@go test ./test/sagacost -run '^$$' -bench 'Sagas/(?i)($(DATABASES))' -benchtime 1x -timeout 2h -args $(SAGAS)
 
 tenants: ## 500 data sources in one process, on PostgreSQL and MariaDB with their default max_connections
 	go test -count=1 -timeout 2h -v ./test/tenants -long

@@ -44,10 +44,8 @@ func stores(t *testing.T) map[string]sagalog.Store {
 
 // openDB opens a database that a killed process leaves whole. Nobody waits for the disk, which may stand still for longer than a
 // test's sagas may take.
-func openDB(path string) (*sql.DB, error) { return openSynchronous(path, "OFF") }
-
-func openSynchronous(path, synchronous string) (*sql.DB, error) {
-	db, err := sql.Open("sqlite", "file:"+path+"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous("+synchronous+")")
+func openDB(path string) (*sql.DB, error) {
+	db, err := sql.Open("sqlite", "file:"+path+"?_pragma=journal_mode(WAL)&_pragma=busy_timeout(60000)&_pragma=synchronous(OFF)")
 	if err != nil {
 		return nil, err
 	}

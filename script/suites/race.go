@@ -17,7 +17,7 @@ import (
 // and tests that drive other processes or repeat what the tests of the core do under it.
 var peripheral = []string{
 	"cmd", "saga/internal/sim", "samples", "script", "server/console", "test/coexist", "test/compat", "test/differential", "test/failover",
-	"test/javaclient", "test/javatc", "test/schedules", "test/sharding", "test/sidebyside", "test/tenants", "test/upgrade",
+	"test/javaclient", "test/javatc", "test/sagacost", "test/schedules", "test/sharding", "test/sidebyside", "test/tenants", "test/upgrade",
 }
 
 func isPeripheral(pkg string) bool {

@@ -297,6 +297,7 @@ func Packages() []Package {
 		{"test/overhttp", false, "tests transactions over HTTP against real servers", nil},
 		{"test/isolation", false, "tests what concurrent global transactions under AT see of each other", nil},
 		{"test/coexist", false, "tests that backups, migrations and other programs work beside services that use Qiao", nil},
+		{"test/sagacost", false, "counts the round trips of the saga log, and measures the rate of sagas with network delays", nil},
 		{"test/topologies/databases", false, "tests transfers on Galera, replication groups, a promoted standby and PgBouncer", nil},
 		{"test/schedules", false, "tests AT against plain transactions in every order of their statements and decisions", nil},
 		{"test/differential", false, "tests AT against the bare drivers with generated schemas, statements and migrations", nil},
