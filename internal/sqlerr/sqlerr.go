@@ -42,6 +42,11 @@ func LockTimeout(err error) bool {
 	return class{mysql: []uint16{1205}, states: []string{"55P03"}}.has(err)
 }
 
+// Deadlock reports whether the database has rolled a transaction back to end a deadlock or a serialization conflict.
+func Deadlock(err error) bool {
+	return class{mysql: []uint16{1020, 1213}, states: []string{"40001", "40P01"}}.has(err)
+}
+
 // FailedCertification reports whether err is how a MySQL replication group refuses a commit that conflicts with another
 // member's. It is no proof: a member that is leaving the group may answer so for a commit that the others carry out.
 func FailedCertification(err error) bool {

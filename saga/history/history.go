@@ -291,3 +291,15 @@ func LastFailed(rows []*machine.Row) *machine.Row {
 	}
 	return last
 }
+
+// InDoubt returns the steps and nested sagas that failed with an unknown outcome and were not undone, the last first.
+func (h *History) InDoubt() []*machine.Row {
+	return slices.DeleteFunc(h.ToUndo(), func(r *machine.Row) bool { return r.Status != machine.Unknown })
+}
+
+const (
+	// KeyColumn is the number of characters that Seata's tables have for a business key.
+	KeyColumn = 48
+	// FullKey is the start parameter that holds a business key which is longer than KeyColumn.
+	FullKey = "fullBusinessKey"
+)

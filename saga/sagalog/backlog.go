@@ -11,10 +11,12 @@ import (
 
 // Backlog is the work in a log that waits for an engine. A time is zero if its count is.
 type Backlog struct {
-	// Unowned counts the running sagas of nodes that are silent or have released them. UnownedSince is when the first
-	// of those nodes last held them.
+	// Unowned counts the running sagas that no node runs: their node is silent or has released them, or they have no
+	// owner at all. UnownedSince is the earliest time at which a node is last known to have held one of them.
 	Unowned      int
 	UnownedSince time.Time
+	// Orphaned counts those of Unowned that have no owner at all, which releases up to 0.5.0 could cause.
+	Orphaned int
 	// Unreported counts the ends that the coordinator has not acknowledged, which normally takes a second.
 	// UnreportedSince is the first of them, or of a sample.
 	Unreported      int
@@ -57,6 +59,17 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 	b.Unowned, b.UnownedSince, err = s.countUnowned(ctx)
 	if err != nil {
 		return b, fmt.Errorf("saga log: count the sagas of silent nodes: %w", err)
+	}
+	orphans, err := s.findOrphans(ctx)
+	if err != nil {
+		return b, fmt.Errorf("saga log: count the sagas without an owner: %w", err)
+	}
+	for _, i := range orphans {
+		b.Unowned++
+		b.Orphaned++
+		if b.UnownedSince.IsZero() || i.Updated.Before(b.UnownedSince) {
+			b.UnownedSince = i.Updated
+		}
 	}
 	requested, err := s.noticed(ctx, machine.UndoRequested, machine.TimedOut)
 	if err != nil {

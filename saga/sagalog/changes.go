@@ -1,8 +1,10 @@
 package sagalog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -12,137 +14,81 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// change is a row to insert, or a statement that must change exactly one row.
-type change struct {
-	kind changeKind
-	args []any
-	// unmatched is the error if no row is changed, or if a check fails; nil if that is no error.
-	unmatched error
+// request is the work of one caller: changes that are written together, and only if all conditions hold.
+type request struct {
+	conditions []condition
+	changes    []change
 }
 
-type changeKind uint8
-
-// The changes, in the order in which a transaction makes them.
-const (
-	guardInstance changeKind = iota
-	// restartInstance is early, so that the loser of two restarts fails here, and not on a duplicate owner.
-	restartInstance
-	dropOwner
-	dropOverflow
-	insertDefinition
-	insertInstance
-	insertOwner
-	insertRow
-	updateRow
-	resetRow
-	noteInstance
-	finishInstance
-	deleteOwner
-	disown
-	deleteNotice
-	insertNotice
-	checkNotice
-	changeKinds
-)
-
-// template is the statement of a change: an INSERT of the columns, or without columns a
-// DELETE, or else an UPDATE of the row that the key names.
-type template struct {
-	table   string
-	columns []string
-	key     []string
-}
-
-func templateOf(table, columns, key string) template {
-	return template{table, strings.Fields(columns), strings.Fields(key)}
-}
-
-var templates = [changeKinds]template{
-	dropOwner:        templateOf("qiao_saga_owner", "", "machine_inst_id"),
-	dropOverflow:     templateOf("{p}state_inst", "", "machine_inst_id"),
-	insertDefinition: templateOf("{p}state_machine_def", "id tenant_id app_name name status gmt_create ver type content recover_strategy comment_", ""),
-	insertInstance: templateOf("{p}state_machine_inst", "id machine_id tenant_id parent_id gmt_started business_key start_params is_running "+
-		"status compensation_status end_params excep gmt_updated gmt_end", ""),
-	insertOwner: templateOf("qiao_saga_owner", "machine_inst_id node", ""),
-	insertRow: templateOf("{p}state_inst", "id machine_inst_id name type gmt_started service_name service_method service_type is_for_update "+
-		"input_params status business_key state_id_compensated_for state_id_retried_for gmt_updated gmt_end", ""),
-	updateRow:       templateOf("{p}state_inst", "gmt_end excep status output_params gmt_updated", "id machine_inst_id"),
-	resetRow:        templateOf("{p}state_inst", "status gmt_updated gmt_end excep output_params input_params business_key", "id machine_inst_id"),
-	restartInstance: templateOf("{p}state_machine_inst", "is_running gmt_updated status compensation_status", "id gmt_updated"),
-	noteInstance:    templateOf("{p}state_machine_inst", "status compensation_status end_params excep", "id gmt_updated"),
-	finishInstance:  templateOf("{p}state_machine_inst", "gmt_end excep end_params status compensation_status is_running", "id gmt_updated"),
-	deleteOwner:     templateOf("qiao_saga_owner", "", "machine_inst_id"),
-	disown:          templateOf("qiao_saga_owner", "", "machine_inst_id node"),
-	insertNotice:    templateOf("qiao_saga_owner", "machine_inst_id node", ""),
-}
-
-// inserts reports whether the form is an INSERT, which may take several rows.
-func (f template) inserts() bool { return len(f.key) == 0 }
-
-const equals = " = ?"
-
-func (f template) where() string { return " WHERE " + strings.Join(f.key, equals+" AND ") + equals }
-
-// text is the statement; rows is how many an INSERT has.
-func (f template) text(rows int) string {
-	switch {
-	case f.inserts():
-		row := "(" + repeat("?", ", ", len(f.columns)) + ")"
-		return "INSERT INTO " + f.table + " (" + strings.Join(f.columns, ", ") + ") VALUES " + repeat(row, ", ", rows)
-	case len(f.columns) == 0:
-		return "DELETE FROM " + f.table + f.where()
-	}
-	return "UPDATE " + f.table + " SET " + strings.Join(f.columns, equals+", ") + equals + f.where()
-}
-
-// changesOf turns a Batch into changes. The error is ErrValue if the tables do not accept it.
-func (s *SQL) changesOf(b *machine.Batch) ([]change, error) {
+// requestOf turns a Batch into a request. The error is ErrValue if the tables do not accept one of its values.
+func (s *SQL) requestOf(b *machine.Batch) (request, error) {
 	l := &changeList{s: s}
 	if i := b.Guard; i != nil {
-		l.add(guardInstance, taken(i), i.ID, s.stamp(i.Updated))
+		l.requireUnchanged(i, i.Updated)
 	}
 	if i := b.Insert; i != nil {
-		l.add(insertInstance, nil, i.ID, i.MachineID, i.Tenant, null(i.ParentID), s.stamp(i.Started), null(i.BusinessKey),
-			l.withMarks("state_machine_inst.start_params", l.params(i.StartParams), i.StartParams, i.StartText),
-			true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
+		l.insertInstance(i)
 		if i.ParentID == "" && b.Finish == nil {
-			l.add(insertOwner, nil, i.ID, s.cfg.Node)
+			l.add(insertOwner, i.ID, s.cfg.Node)
 		}
 	}
 	if i := b.Restart; i != nil {
-		l.add(restartInstance, taken(i), true, s.stamp(i.Updated), string(i.Status), null(string(i.Compensation)), i.ID, s.stamp(b.Before))
+		l.requireUnchanged(i, b.Before)
+		l.add(restartInstance, true, s.stamp(i.Updated), string(i.Status), null(string(i.Compensation)), i.ID)
 		if i.ParentID == "" {
-			l.add(dropOwner, nil, i.ID)
-			l.add(insertOwner, nil, i.ID, s.cfg.Node)
+			l.add(dropOwner, i.ID)
+			l.add(insertOwner, i.ID, s.cfg.Node)
 		}
+	}
+	if i := cmp.Or(b.Note, b.Finish); i != nil && b.Insert == nil && b.Restart == nil {
+		l.requireUnchanged(i, i.Updated)
 	}
 	l.rows(b)
 	if i := b.Note; i != nil {
-		l.add(noteInstance, taken(i), string(i.Status), null(string(i.Compensation)), l.endParams(i), s.failure(i.Failure), i.ID, s.stamp(i.Updated))
+		l.add(noteInstance, string(i.Status), null(string(i.Compensation)), l.endParams(i), s.failure(i.Failure), i.ID)
 	}
 	if i := b.Finish; i != nil {
-		l.add(finishInstance, taken(i), s.stamp(i.Ended), s.failure(i.Failure), l.endParams(i), string(i.Status),
-			null(string(i.Compensation)), false, i.ID, s.stamp(i.Updated))
+		l.add(finishInstance, s.stamp(i.Ended), s.failure(i.Failure), l.endParams(i), string(i.Status),
+			null(string(i.Compensation)), false, i.ID)
 		if i.ParentID == "" {
-			l.add(deleteOwner, nil, i.ID)
+			l.add(deleteOwner, i.ID)
 		}
 	}
 	l.notices(b)
-	return l.all, l.err
+	return l.request, l.err
 }
 
-func taken(i *machine.Instance) error { return fmt.Errorf("instance %s: %w", i.ID, ErrTaken) }
-
-// changeList collects changes; err is set if a value does not fit into the tables.
+// changeList builds a request. err is set if a value does not fit into the tables.
 type changeList struct {
-	s   *SQL
-	all []change
+	s *SQL
+	request
 	err error
 }
 
-func (l *changeList) add(kind changeKind, unmatched error, args ...any) {
-	l.all = append(l.all, change{kind: kind, args: args, unmatched: unmatched})
+func (l *changeList) add(kind changeKind, args ...any) {
+	l.changes = append(l.changes, change{kind, args})
 	l.err = errors.Join(l.err, l.s.checkLimits(kind, args))
+}
+
+func (l *changeList) require(kind conditionKind, key ...any) {
+	l.conditions = append(l.conditions, condition{kind, key})
+}
+
+// requireUnchanged refuses the request if another run has restarted the instance since the given time.
+func (l *changeList) requireUnchanged(i *machine.Instance, updated time.Time) {
+	l.require(instanceUnchanged, i.ID, l.s.stamp(updated))
+}
+
+func (l *changeList) insertInstance(i *machine.Instance) {
+	s := l.s
+	key := l.storedKey(i)
+	l.require(instanceIsNew, i.ID)
+	if key != "" {
+		l.require(keyIsNew, key, i.Tenant)
+	}
+	l.add(insertInstance, i.ID, i.MachineID, i.Tenant, null(i.ParentID), s.stamp(i.Started), null(key),
+		l.withMarks("state_machine_inst.start_params", l.params(i.StartParams), i.StartParams, i.StartText),
+		true, string(machine.Running), nil, nil, nil, s.stamp(i.Updated), nil)
 }
 
 func (l *changeList) encode(v any) any {
@@ -171,17 +117,25 @@ func (l *changeList) withMarks(column string, encoded, v, view any) any {
 func (l *changeList) rows(b *machine.Batch) {
 	s := l.s
 	table := s.cfg.TablePrefix + "state_inst."
+	begun := make(map[rowKey]bool, len(b.Begun))
 	for _, r := range b.Begun {
-		l.add(insertRow, nil, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started), null(s.limits.fitLabel(table+"service_name", r.ServiceName)),
+		begun[rowKey{r.InstanceID, r.ID}] = true
+		l.require(rowIsNew, r.ID, r.InstanceID)
+		l.add(insertRow, r.ID, r.InstanceID, r.Name, r.Type, s.stamp(r.Started), null(s.limits.fitLabel(table+"service_name", r.ServiceName)),
 			null(r.ServiceMethod), null(s.limits.fitLabel(table+"service_type", r.ServiceType)), r.ForUpdate, l.input(r), string(r.Status),
 			null(r.BusinessKey), null(r.CompensatedFor), null(r.RetriedFor), s.stamp(r.Started), nil)
 	}
+	for _, r := range slices.Concat(b.Again, b.Done) {
+		if !begun[rowKey{r.InstanceID, r.ID}] {
+			l.require(rowExists, r.ID, r.InstanceID)
+		}
+	}
 	for _, r := range b.Again {
-		l.add(resetRow, fmt.Errorf("state row %s: %w", r.ID, ErrNotFound), string(r.Status), s.stamp(r.Started), nil, nil, nil, l.input(r),
+		l.add(resetRow, string(r.Status), s.stamp(r.Started), nil, nil, nil, l.input(r),
 			null(r.BusinessKey), r.ID, r.InstanceID)
 	}
 	for _, r := range b.Done {
-		l.add(updateRow, fmt.Errorf("state row %s: %w", r.ID, ErrNotFound), s.stamp(r.Ended), s.failure(r.Failure),
+		l.add(updateRow, s.stamp(r.Ended), s.failure(r.Failure),
 			string(r.Status), l.withMarks("state_inst.output_params", l.encode(r.Output), r.Output, r.OutputText),
 			s.stamp(r.Ended), r.ID, r.InstanceID)
 	}
@@ -216,7 +170,7 @@ func (l *changeList) endParams(i *machine.Instance) any {
 		return null(text)
 	}
 	id := i.ID + overflowSuffix
-	l.add(dropOverflow, nil, id)
+	l.add(dropOverflow, id)
 	w := l.s.limits.columns[l.s.cfg.TablePrefix+"state_inst.input_params"]
 	for n := 1; text != ""; n++ {
 		piece := text
@@ -227,7 +181,7 @@ func (l *changeList) endParams(i *machine.Instance) any {
 			piece = clip.Prefix(piece, len(piece)-over)
 		}
 		text = text[len(piece):]
-		l.add(insertRow, nil, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
+		l.add(insertRow, fmt.Sprintf("%06d", n), id, overflowType, overflowType, l.s.stamp(i.Started), nil, nil, nil, false, piece,
 			string(machine.Succeeded), nil, nil, nil, l.s.stamp(i.Started), nil)
 	}
 	if l.s.cfg.Jackson { // which wants the class of an empty object, too

@@ -5,305 +5,288 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
-	"iter"
+	"slices"
 	"strings"
+	"time"
 
+	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// connection is one on which requests are written, with its prepared statements. It connects when it is used.
+// connection is a database connection for writing, with its prepared statements. One goroutine uses it at a time.
 type connection struct {
-	store    *SQL
-	conn     *sql.Conn
-	prepared map[string]*sql.Stmt
+	store *SQL
+	// conn is nil before the first use, and after a failure.
+	conn *sql.Conn
+	// prepared has the most recently used statement last.
+	prepared []preparedStatement
+	lastUsed time.Time
 }
 
-func (s *SQL) newConnection() *connection {
-	return &connection{store: s, prepared: map[string]*sql.Stmt{}}
+type preparedStatement struct {
+	text string
+	*sql.Stmt
 }
 
-func (w *connection) drop() {
-	for text, statement := range w.prepared {
-		_ = statement.Close()
-		delete(w.prepared, text)
+// maxPrepared bounds the prepared statements of a connection. MySQL limits their number for the whole server.
+const maxPrepared = 48
+
+func (s *SQL) newConnection() *connection { return &connection{store: s} }
+
+func (c *connection) drop() {
+	for _, p := range c.prepared {
+		_ = p.Close()
 	}
-	if w.conn != nil {
-		discard(w.conn)
-		_ = w.conn.Close()
-		w.conn = nil
+	c.prepared = nil
+	if c.conn != nil {
+		discard(c.conn)
+		_ = c.conn.Close()
+		c.conn = nil
 	}
 }
 
-func (w *connection) connect(ctx context.Context) error {
-	conn, err := w.store.session.connect(ctx, w.store.cfg.DB)
+// errNoConnection marks a failure to connect.
+var errNoConnection = errors.New("no connection to write on")
+
+// connect opens the connection unless it is open.
+func (c *connection) connect(ctx context.Context) error {
+	if c.conn != nil {
+		return nil
+	}
+	conn, err := c.store.session.connect(ctx, c.store.cfg.DB)
 	if err != nil {
-		return fmt.Errorf("saga log: no connection to write on: %w", err)
+		return fmt.Errorf("%w: %w", errNoConnection, err)
 	}
-	w.conn = conn
-	if w.store.dialect == mysql { // which otherwise cuts what is too long, and says nothing
-		if _, err := conn.ExecContext(ctx, "SET SESSION sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')"); err != nil {
-			w.drop()
-			return fmt.Errorf("saga log: %w", err)
-		}
+	c.conn = conn
+	c.lastUsed = time.Now()
+	if c.store.dialect != mysql {
+		return nil
+	}
+	// Without strict mode, MySQL silently truncates a value that is too long.
+	_, err = conn.ExecContext(sqlctx.Bookkeeping(ctx), "SET SESSION sql_mode = CONCAT(@@sql_mode, ',STRICT_ALL_TABLES')")
+	if err != nil {
+		c.drop()
+		return fmt.Errorf("%w: %w", errNoConnection, err)
 	}
 	return nil
 }
 
-// write makes the requests durable in one transaction.
-func (w *connection) write(ctx context.Context, group []request) error {
-	write := func(ctx context.Context) error {
-		if err := w.fence(ctx, group); err != nil {
-			return err
-		}
-		return w.apply(ctx, group)
+// use runs f on an open connection. If the database had closed the idle connection, it runs f again on a new one.
+func (c *connection) use(ctx context.Context, f func() error) error {
+	reused := c.conn != nil
+	if err := c.connect(ctx); err != nil {
+		return err
 	}
-	reused := w.conn != nil
-	err := w.transact(ctx, write)
-	if reused && errors.Is(err, errNotBegun) { // the database has closed the idle connection
-		return w.transact(ctx, write)
+	err := f()
+	c.lastUsed = time.Now()
+	if err == nil || errors.Is(err, errCondition) || sqlerr.Duplicate(err) && !errors.Is(err, ErrUnanswered) {
+		return err
+	}
+	c.drop()
+	if reused && errors.Is(err, errNotBegun) {
+		return c.use(ctx, f)
 	}
 	return err
 }
 
-// transact runs f in a transaction, and classifies its error. A connection that fails is given up.
-func (w *connection) transact(ctx context.Context, f func(context.Context) error) error {
-	if w.conn == nil {
-		if err := w.connect(ctx); err != nil {
+// writeMode says how a group is sent.
+type writeMode uint8
+
+const (
+	// packed sends a single statement if the database has one for the group.
+	packed writeMode = iota
+	// stepwise sends an ordinary transaction.
+	stepwise
+	// patient is stepwise for a request that may wait for a lock. It locks the node's row only after its changes, so that
+	// it does not hold up the heartbeat.
+	patient
+)
+
+// write makes all requests durable, or none. It fails with errCondition if one of their conditions does not hold.
+func (c *connection) write(ctx context.Context, group []request, epoch int64, mode writeMode) error {
+	s := c.store
+	err := c.use(ctx, func() error {
+		if mode != packed {
+			return c.transact(ctx, group, epoch, mode)
+		}
+		st, ok := s.pack(s.atOnce, group, epoch)
+		if !ok {
+			return c.transact(ctx, group, epoch, mode)
+		}
+		if err := c.pingIfIdle(ctx, group); err != nil {
 			return err
 		}
-	}
-	err := w.store.session.onConn(ctx, w.conn, func(ctx context.Context, _ *sql.Conn) error { return f(ctx) })
-	if errors.Is(err, ErrUnanswered) {
-		w.store.doubts.Add(1)
-	}
-	if err == nil || sqlerr.IsAny(err, ErrFenced, ErrTaken, ErrUndoRequested) {
-		return err
-	}
-	if sqlerr.Duplicate(err) {
-		return fmt.Errorf("saga log: %w: %w", ErrExists, err)
-	}
-	w.drop()
-	if sqlerr.BadValue(err) {
-		return fmt.Errorf("saga log: %w: %w", ErrValue, err)
-	}
-	return fmt.Errorf("saga log: %w", err)
+		return c.sendPacked(ctx, st)
+	})
+	s.noteOutcome(err)
+	return err
 }
 
-// fence checks that the node is still in the epoch of the requests, and locks its row until the transaction ends.
-func (w *connection) fence(ctx context.Context, group []request) error {
-	s := w.store
-	var epoch int64
-	statement, err := w.statement(ctx, "SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.forUpdate())
-	if err != nil {
-		return err
+// pingAfter is how long a connection may have been idle before pingIfIdle tests it.
+const pingAfter = 5 * time.Millisecond
+
+// pingIfIdle finds out whether the database has closed the connection, as after its restart. A single statement would
+// fail with an unknown outcome then. A running saga gets over that by itself, so the extra round trip is spent only on
+// writes that have no run behind them and return their error to the application, such as a start or a signal.
+func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
+	fromApplication := func(r request) bool { return len(r.conditions) == 0 || r.conditions[0].kind != instanceUnchanged }
+	if time.Since(c.lastUsed) < pingAfter || !slices.ContainsFunc(group, fromApplication) {
+		return nil
 	}
-	// If Purge has deleted the row, the epoch is 0, which fences every request off.
-	if err := statement.QueryRowContext(ctx, s.cfg.Node).Scan(&epoch); err != nil && !errors.Is(err, sql.ErrNoRows) {
-		return err
-	}
-	for _, r := range group {
-		if r.epoch != epoch {
-			return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
-		}
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	if err := c.conn.PingContext(ctx); err != nil {
+		return fmt.Errorf("%w: %w", errNotBegun, err)
 	}
 	return nil
 }
 
-func (w *connection) apply(ctx context.Context, group []request) error {
-	s := w.store
-	var byKind [changeKinds][]change
-	for _, r := range group {
-		if r.heartbeat {
-			if err := w.exec(ctx, change{args: []any{s.aliveUntil(), s.cfg.Node}}, "UPDATE qiao_saga_node SET alive_until = ? WHERE node = ?"); err != nil {
+// sendPacked executes the statement of a oneStatement.
+func (c *connection) sendPacked(ctx context.Context, st statement) error {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	prepared, err := c.prepare(ctx, st.text)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errNotBegun, err)
+	}
+	holds := true
+	if c.store.dialect == postgresql {
+		err = prepared.QueryRowContext(ctx, st.args...).Scan(&holds)
+	} else {
+		_, err = prepared.ExecContext(ctx, st.args...)
+	}
+	switch {
+	case err == nil && !holds, sqlerr.MySQLNumber(err) == mysqlNullRefused:
+		return errCondition
+	case err == nil, certainlyFailed(err):
+		return err
+	}
+	return fmt.Errorf("%w: %w", ErrUnanswered, err)
+}
+
+// transact writes a group with an ordinary transaction.
+func (c *connection) transact(ctx context.Context, group []request, epoch int64, mode writeMode) error {
+	before := c.store.conditionsOf(group, epoch)
+	var after []condition
+	if mode == patient {
+		before, after = before[:len(before)-1], before[len(before)-1:]
+	}
+	return c.store.session.onConn(ctx, c.conn, func(ctx context.Context, _ *sql.Conn) error {
+		if err := c.check(ctx, before); err != nil {
+			return err
+		}
+		for _, st := range c.store.statementsOf(group) {
+			if _, err := c.exec(ctx, st); err != nil {
 				return err
 			}
 		}
-		for _, c := range r.changes {
-			byKind[c.kind] = append(byKind[c.kind], c)
-		}
-	}
-	for kind, changes := range byKind {
-		if err := w.applyKind(ctx, changeKind(kind), changes); err != nil {
+		return c.check(ctx, after)
+	})
+}
+
+// check locks the rows of the conditions, and returns errCondition unless they all hold.
+func (c *connection) check(ctx context.Context, conditions []condition) error {
+	for some := range slices.Chunk(conditions, maxConditions) {
+		all := c.store.conjunction(some)
+		var holds bool
+		if err := c.scan(ctx, statement{"SELECT " + all.text, all.args}, &holds); err != nil {
 			return err
+		}
+		if !holds {
+			return errCondition
 		}
 	}
 	return nil
 }
 
-func (w *connection) applyKind(ctx context.Context, kind changeKind, changes []change) error {
-	switch {
-	case kind == guardInstance:
-		return w.guard(ctx, changes)
-	case kind == checkNotice:
-		return w.checkNotices(ctx, changes)
-	case kind == deleteNotice:
-		return w.deleteNotices(ctx, changes)
-	case templates[kind].inserts():
-		return w.insert(ctx, kind, changes)
+// diagnose finds the requests that have made a group fail, with one query. It returns the refusal of each request, which
+// is nil if its conditions hold, and the node's present epoch, which is 0 if the node has no row.
+func (c *connection) diagnose(ctx context.Context, group []request) (refusals []error, epoch int64, err error) {
+	type owned struct {
+		condition
+		request int
 	}
-	for _, c := range changes {
-		if err := w.exec(ctx, c, templates[kind].text(1)); err != nil {
-			return err
+	var all []owned
+	for n, r := range group {
+		for _, condition := range r.conditions {
+			all = append(all, owned{condition, n})
 		}
 	}
-	return nil
-}
-
-// maxRows bounds the rows of one INSERT or SELECT.
-const maxRows = 32
-
-// chunks yields the changes in pieces whose lengths are powers of two, so that few different statements are prepared.
-func chunks(changes []change) iter.Seq[[]change] {
-	return func(yield func([]change) bool) {
-		for n := maxRows; len(changes) > 0; n /= 2 {
-			for ; len(changes) >= n; changes = changes[n:] {
-				if !yield(changes[:n]) {
-					return
-				}
+	refusals = make([]error, len(group))
+	for first := true; first || len(all) > 0; first = false {
+		some := all[:min(len(all), maxConditions)]
+		all = all[len(some):]
+		columns := []string{"COALESCE((SELECT epoch FROM qiao_saga_node WHERE node = ?), 0)"}
+		args := []any{c.store.cfg.Node}
+		holds := make([]bool, len(some))
+		into := []any{&epoch}
+		for n, o := range some {
+			columns = append(columns, predicate(o.kind, ""))
+			args = append(args, o.key...)
+			into = append(into, &holds[n])
+		}
+		query := statement{"SELECT " + strings.Join(columns, ", "), args}
+		if err := c.use(ctx, func() error { return c.scan(ctx, query, into...) }); err != nil {
+			return nil, 0, err
+		}
+		for n, o := range some {
+			if !holds[n] && refusals[o.request] == nil {
+				refusals[o.request] = o.refusal()
 			}
 		}
 	}
+	return refusals, epoch, nil
 }
 
-func argsOf(changes []change) (args []any) {
-	for _, c := range changes {
-		args = append(args, c.args...)
+// statementTimeout ends the wait for a statement's answer, so that a connection which has gone silent does not hold its
+// sagas for ever while the heartbeat uses another one.
+const statementTimeout = 30 * time.Second
+
+// limit returns the context for one statement.
+func (c *connection) limit(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx = sqlctx.Bookkeeping(ctx)
+	if c.store.dialect == sqlite { // the application chooses its busy_timeout
+		return ctx, func() {}
 	}
-	return args
+	return context.WithTimeout(ctx, max(statementTimeout, c.store.cfg.Lease))
 }
 
-// repeat joins n copies of a text.
-func repeat(text, separator string, n int) string {
-	return strings.TrimSuffix(strings.Repeat(text+separator, n), separator)
-}
-
-func (w *connection) query(ctx context.Context, text string, args []any) ([]string, error) {
-	statement, err := w.statement(ctx, text)
+func (c *connection) exec(ctx context.Context, st statement) (sql.Result, error) {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	prepared, err := c.prepare(ctx, st.text)
 	if err != nil {
 		return nil, err
 	}
-	return scanStrings(statement.QueryContext(ctx, args...))
+	return prepared.ExecContext(ctx, st.args...)
 }
 
-// guard checks that no other engine has restarted the instances, and locks them until the transaction ends.
-func (w *connection) guard(ctx context.Context, changes []change) error {
-	for some := range chunks(changes) {
-		where := repeat("id = ? AND gmt_updated = ?", " OR ", len(some))
-		found, err := w.query(ctx, "SELECT id FROM {p}state_machine_inst WHERE "+where+w.store.forUpdate(), argsOf(some))
-		if err != nil {
-			return err
-		}
-		if len(found) < len(some) {
-			return some[0].unmatched // the group is written one by one then
-		}
-	}
-	return nil
-}
-
-// checkNotices fails if one of the notices is there. It comes after the instances are locked, so it sees every request
-// to undo that RequestUndo has stored before.
-func (w *connection) checkNotices(ctx context.Context, changes []change) error {
-	for some := range chunks(changes) {
-		found, err := w.query(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id IN ("+repeat("?", ", ", len(some))+")", argsOf(some))
-		if err != nil {
-			return err
-		}
-		if len(found) > 0 {
-			return some[0].unmatched
-		}
-	}
-	return nil
-}
-
-func (w *connection) deleteNotices(ctx context.Context, changes []change) error {
-	for some := range chunks(changes) {
-		text := "DELETE FROM qiao_saga_owner WHERE machine_inst_id IN (" + repeat("?", ", ", len(some)) + ")"
-		if err := w.exec(ctx, change{args: argsOf(some)}, text); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// insert writes rows with few statements.
-func (w *connection) insert(ctx context.Context, kind changeKind, rows []change) error {
-	for len(rows) > 0 {
-		n := w.store.rowsPerInsert(rows)
-		text := templates[kind].text(n)
-		if kind == insertNotice {
-			text += w.store.keepDuplicate()
-		}
-		if err := w.exec(ctx, change{args: argsOf(rows[:n])}, text); err != nil {
-			return err
-		}
-		rows = rows[n:]
-	}
-	return nil
-}
-
-// keepDuplicate makes an INSERT into qiao_saga_owner leave a row that is there.
-func (s *SQL) keepDuplicate() string {
-	if s.dialect == mysql {
-		return " ON DUPLICATE KEY UPDATE node = node"
-	}
-	return " ON CONFLICT DO NOTHING"
-}
-
-// rowsPerInsert is how many of the rows one INSERT takes: a power of two, so that few different statements are
-// prepared, and no more than a packet has space for.
-func (s *SQL) rowsPerInsert(rows []change) int {
-	n := maxRows
-	for ; n > 1; n /= 2 {
-		if n > len(rows) {
-			continue
-		}
-		all := 0
-		for _, r := range rows[:n] {
-			all += size(r.args)
-		}
-		if all <= s.limits.packet {
-			break
-		}
-	}
-	return n
-}
-
-func (w *connection) exec(ctx context.Context, c change, text string) error {
-	statement, err := w.statement(ctx, text)
+// scan runs a query that returns one row.
+func (c *connection) scan(ctx context.Context, st statement, into ...any) error {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	prepared, err := c.prepare(ctx, st.text)
 	if err != nil {
 		return err
 	}
-	result, err := statement.ExecContext(ctx, c.args...)
-	if err != nil || c.unmatched == nil {
-		return err
-	}
-	n, err := result.RowsAffected()
-	if err == nil && n == 0 && !w.rowExists(ctx, c) {
-		return c.unmatched
-	}
-	return err
+	return prepared.QueryRowContext(ctx, st.args...).Scan(into...)
 }
 
-// rowExists reports whether the row of an UPDATE exists: MySQL counts one whose values were the same already as not
-// changed.
-func (w *connection) rowExists(ctx context.Context, c change) bool {
-	f := templates[c.kind]
-	statement, err := w.statement(ctx, "SELECT 1 FROM "+f.table+f.where())
-	if err != nil {
-		return false
+func (c *connection) prepare(ctx context.Context, text string) (*sql.Stmt, error) {
+	for n, p := range slices.Backward(c.prepared) {
+		if p.text == text {
+			c.prepared = append(slices.Delete(c.prepared, n, n+1), p)
+			return p.Stmt, nil
+		}
 	}
-	var one int
-	return statement.QueryRowContext(ctx, c.args[len(f.columns):]...).Scan(&one) == nil
-}
-
-func (w *connection) statement(ctx context.Context, text string) (*sql.Stmt, error) {
-	if statement := w.prepared[text]; statement != nil {
-		return statement, nil
+	if len(c.prepared) == maxPrepared {
+		_ = c.prepared[0].Close()
+		c.prepared = slices.Delete(c.prepared, 0, 1)
 	}
-	statement, err := w.conn.PrepareContext(ctx, w.store.q(text))
+	st, err := c.conn.PrepareContext(ctx, c.store.q(text))
 	if err != nil {
 		return nil, err
 	}
-	w.prepared[text] = statement
-	return statement, nil
+	c.prepared = append(c.prepared, preparedStatement{text, st})
+	return st, nil
 }

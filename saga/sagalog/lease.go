@@ -13,94 +13,37 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// join raises the node's epoch, which fences off an older process.
-func (s *SQL) join(ctx context.Context) error {
-	return s.beginEpoch(ctx, func(int64) error { return nil })
-}
-
-// takenOver is the alive_until of a node that another one has taken over from, until a process joins under its name.
-const takenOver = 0
-
-// Return implements Returning.
-func (s *SQL) Return(ctx context.Context) error {
-	err := s.beginEpoch(ctx, func(aliveUntil int64) error {
-		if aliveUntil != takenOver && !slices.Contains(s.unconfirmedLeases, aliveUntil) {
-			return ErrFenced
-		}
-		return nil
-	})
-	if err != nil {
-		return fmt.Errorf("saga log: node %s: %w", s.cfg.Node, err)
-	}
-	return nil
-}
-
-// beginEpoch begins a new epoch of the node, unless may refuses its present lease.
-func (s *SQL) beginEpoch(ctx context.Context, may func(aliveUntil int64) error) error {
-	var epoch, until int64
-	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
-		err := c.QueryRowContext(ctx, s.q("SELECT epoch, alive_until FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), s.cfg.Node).Scan(&epoch, &until)
-		if errors.Is(err, sql.ErrNoRows) {
-			epoch = firstEpoch()
-			until = s.aliveUntil()
-			s.unconfirmedLeases = append(s.unconfirmedLeases, until)
-			_, err = c.ExecContext(ctx, s.q("INSERT INTO qiao_saga_node (node, epoch, alive_until) VALUES (?, ?, ?)"), s.cfg.Node, epoch, until)
-			return err
-		}
-		if err == nil {
-			err = may(until)
-		}
-		if err != nil {
-			return err
-		}
-		epoch = nextEpoch(epoch)
-		until = s.aliveUntil()
-		s.unconfirmedLeases = append(s.unconfirmedLeases, until)
-		_, err = c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = ?, alive_until = ? WHERE node = ?"), epoch, until, s.cfg.Node)
-		return err
-	})
-	if err == nil {
-		s.epoch.Store(epoch)
-		s.unconfirmedLeases = nil
-	}
-	return err
-}
-
-func (s *SQL) aliveUntil() int64 { return time.Now().Add(s.cfg.Lease).UnixMilli() }
-
-// renewLease renews the lease. If that fails the lease runs out, and another node
-// may take over: the epoch then keeps this one from writing.
-func (s *SQL) renewLease(ctx context.Context) {
-	ticker := time.NewTicker(s.cfg.Lease / 3)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			_ = s.submit(ctx, request{heartbeat: true})
-		}
-	}
-}
-
-// Adopt implements Store.
+// Adopt implements Store. It takes three kinds of sagas: those of dead nodes, a fair share of the released ones, and
+// those that have no owner at all.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	ids, locked, err := s.adopt(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
 	}
-	adopted, err := s.loadListed(ctx, ids, s.ownedIDs)
+	released, err := s.claimReleased(ctx)
 	if err != nil {
+		return nil, fmt.Errorf("saga log: claim released sagas: %w", err)
+	}
+	orphans, orphanErr := s.claimOrphans(ctx)
+	if err := s.forgetLost(ctx); err != nil {
 		return nil, err
 	}
-	if ids, err = s.releasedByOthers(ctx); err != nil {
+	logs, err := s.loadOwned(ctx, slices.Concat(ids, released, orphans))
+	switch {
+	case err != nil:
 		return nil, err
+	case len(locked) > 0:
+		return logs, fmt.Errorf("saga log: take over from %s: %w", strings.Join(locked, ", "), ErrNodeLocked)
+	case orphanErr != nil:
+		return logs, fmt.Errorf("saga log: search for sagas without an owner: %w", orphanErr)
 	}
-	released, err := s.loadListed(ctx, ids, s.releasedByOthers)
-	if err == nil && len(locked) > 0 {
-		err = fmt.Errorf("saga log: take over from %s: %w", strings.Join(locked, ", "), ErrNodeLocked)
-	}
-	return append(adopted, released...), err
+	return logs, nil
+}
+
+// able reports whether the engine can run the sagas of a definition.
+func (s *SQL) able(ctx context.Context, definition string) bool {
+	canRun := s.canRun.Load()
+	return canRun == nil || (*canRun)(ctx, definition)
 }
 
 // AdoptOnly implements Selective.
@@ -117,12 +60,11 @@ type expiredNode struct {
 // adopt takes over from nodes whose lease has expired. It first waits for a late heartbeat, as they may only have
 // suffered from an outage of the database, or from clock skew. locked are the nodes that are frozen in a transaction.
 func (s *SQL) adopt(ctx context.Context) (ids, locked []string, err error) {
-	current, err := s.column(ctx, "SELECT node FROM qiao_saga_node WHERE node = ? AND epoch = ?", s.cfg.Node, s.epoch.Load())
-	if err != nil {
+	if err := s.checkEpoch(ctx); err != nil {
 		return nil, nil, err
 	}
-	if len(current) == 0 {
-		return nil, nil, fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
+	if err := s.announceAdopting(ctx); err != nil {
+		return nil, nil, err
 	}
 	definitions, err := s.adoptable(ctx)
 	if err != nil || len(definitions) == 0 {
@@ -169,9 +111,7 @@ func (s *SQL) adoptable(ctx context.Context) (map[expiredNode][]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if able := s.canRun.Load(); able != nil {
-			all = slices.DeleteFunc(all, func(id string) bool { return !(*able)(ctx, id) })
-		}
+		all = slices.DeleteFunc(all, func(id string) bool { return !s.able(ctx, id) })
 		if len(all) > 0 {
 			definitions[n] = all
 		}
@@ -195,6 +135,10 @@ func (s *SQL) readNodes(ctx context.Context, query string, args ...any) (nodes [
 // takeOver makes a node's instances of some definitions this one's, unless the node has sent a heartbeat. It tries once,
 // and locks the other node's row first: while it waits for that, this node's own writes go on.
 func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []string) (ids []string, err error) {
+	if err := s.lockAdopted(ctx); err != nil {
+		return nil, err
+	}
+	defer s.adopted.changing.release()
 	err = s.session.run(ctx, s.cfg.DB, func(ctx context.Context, c *sql.Conn) error {
 		now := time.Now().UnixMilli() // Purge reads from the epoch how long the node has been gone
 		result, err := c.ExecContext(ctx, s.q("UPDATE qiao_saga_node SET epoch = CASE WHEN epoch < ? THEN ? ELSE epoch + 1 END, "+
@@ -211,22 +155,14 @@ func (s *SQL) takeOver(ctx context.Context, from expiredNode, definitions []stri
 		if err != nil {
 			return err
 		}
+		s.adopted.add(ids)
 		if err := s.transfer(ctx, c, ids, from.node, s.cfg.Node); err != nil {
 			return err
 		}
 		return s.lockNode(ctx, c)
 	})
+	s.noteOutcome(err)
 	return ids, err
-}
-
-// lockNode holds up this node's other writes until the transaction ends. It fails if the process is fenced off.
-func (s *SQL) lockNode(ctx context.Context, c *sql.Conn) error {
-	var epoch int64
-	err := c.QueryRowContext(ctx, s.q("SELECT epoch FROM qiao_saga_node WHERE node = ?"+s.forUpdate()), s.cfg.Node).Scan(&epoch)
-	if errors.Is(err, sql.ErrNoRows) || err == nil && epoch != s.epoch.Load() {
-		return fmt.Errorf("node %s: %w", s.cfg.Node, ErrFenced)
-	}
-	return err
 }
 
 // transfer gives instances of one node to another.
@@ -247,29 +183,44 @@ func (s *SQL) Interrupted(ctx context.Context) ([]*machine.Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.loadListed(ctx, ids, s.ownedIDs)
+	return s.loadOwned(ctx, ids)
+}
+
+// Owns implements Owner.
+func (s *SQL) Owns(ctx context.Context, id string) (bool, error) {
+	found, err := s.column(ctx, "SELECT node FROM qiao_saga_owner WHERE machine_inst_id = ? AND node = ?", id, s.cfg.Node)
+	if err != nil {
+		return false, fmt.Errorf("saga log: owner of instance %s: %w", id, err)
+	}
+	return len(found) > 0, nil
 }
 
 func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?) "+
-		"AND EXISTS (SELECT 1 FROM qiao_saga_node WHERE node = ? AND epoch = ?)", s.cfg.Node, s.placeholder(), s.cfg.Node, s.epoch.Load())
+	ids, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE node IN (?, ?)", s.cfg.Node, s.placeholder())
+	if err == nil {
+		err = s.checkEpoch(ctx)
+	}
+	if errors.Is(err, ErrFenced) {
+		return nil, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("saga log: interrupted instances: %w", err)
 	}
 	return ids, nil
 }
 
-// loadListed reads instances, except those that relist omits afterwards: with the times that another node has given
-// them, they could be taken from it. Load reports what is wrong with one that cannot be read.
-func (s *SQL) loadListed(ctx context.Context, ids []string, relist func(context.Context) ([]string, error)) ([]*machine.Log, error) {
+// loadOwned reads instances, and then drops those that this node does not own any more. Another node may have
+// restarted one of them before the read, and this node could then take it from that node. Values that cannot be read
+// are left out here; Load reports them.
+func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, error) {
 	logs, err := s.loadAll(ctx, ids, true)
 	if err != nil || len(logs) == 0 {
 		return nil, err
 	}
-	own, err := relist(ctx)
+	own, err := s.ownedIDs(ctx)
 	if err != nil {
 		return nil, err
 	}

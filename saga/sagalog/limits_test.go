@@ -32,16 +32,16 @@ func TestPackets(t *testing.T) {
 		b.Begun = append(b.Begun, &machine.Row{ID: fmt.Sprint(n), InstanceID: "i", Name: "A", Type: "ServiceTask", Started: time.Now(),
 			Input: []any{strings.Repeat("x", 3_000)}, Status: machine.Running})
 	}
-	changes, err := s.changesOf(b)
+	r, err := s.requestOf(b)
 	require.NoError(t, err)
 	var rows []change
-	for _, c := range changes {
+	for _, c := range r.changes {
 		if c.kind == insertRow {
 			rows = append(rows, c)
 		}
 	}
 	for n, left := 0, rows; len(left) > 0; left = left[n:] {
-		n = s.rowsPerInsert(left)
+		n = s.rowsPerStatement(left)
 		var all []any
 		for _, c := range left[:n] {
 			all = append(all, c.args...)

@@ -1,6 +1,7 @@
 package sagalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,6 +17,8 @@ type Memory struct {
 	mu          sync.Mutex
 	instances   map[string]*machine.Log
 	definitions []Definition
+	// mailboxes hold the signals that were sent before their saga's start.
+	mailboxes map[string]*machine.Log
 	// children has the ids of instances by their ParentID, oldest first.
 	children map[string][]string
 	// rows has the index of each row in its log, by id; pending has those of undelivered signals, by name.
@@ -28,7 +31,7 @@ type rowKey struct{ instance, key string }
 // NewMemory returns an empty Memory.
 func NewMemory() *Memory {
 	return &Memory{instances: map[string]*machine.Log{}, children: map[string][]string{}, rows: map[rowKey]int{},
-		pending: map[rowKey]map[int]bool{}}
+		pending: map[rowKey]map[int]bool{}, mailboxes: map[string]*machine.Log{}}
 }
 
 // Write implements Store.
@@ -71,7 +74,10 @@ func (m *Memory) Write(_ context.Context, b *machine.Batch) error {
 }
 
 func (m *Memory) put(r *machine.Row) {
-	log := m.instances[r.InstanceID]
+	if m.logOf(r.InstanceID) == nil {
+		m.mailboxes[r.InstanceID] = &machine.Log{}
+	}
+	log := m.logOf(r.InstanceID)
 	own := *r
 	own.Superseded, own.Compensation = false, ""
 	n, known := m.rows[rowKey{r.InstanceID, r.ID}]
@@ -90,6 +96,9 @@ func (m *Memory) put(r *machine.Row) {
 		m.pending[key][n] = true
 	}
 }
+
+// logOf returns the log of an instance or a mailbox, or nil.
+func (m *Memory) logOf(id string) *machine.Log { return cmp.Or(m.instances[id], m.mailboxes[id]) }
 
 func (m *Memory) insert(i *machine.Instance) {
 	m.instances[i.ID] = &machine.Log{Instance: copyInstance(i)}
@@ -155,7 +164,7 @@ func (m *Memory) Signals(_ context.Context, ids []string) ([]*machine.Row, error
 	defer m.mu.Unlock()
 	var rows []*machine.Row
 	for _, id := range ids {
-		if log := m.instances[id]; log != nil {
+		if log := m.logOf(id); log != nil {
 			for _, r := range log.Rows {
 				if history.Kind(r.Type) == history.Signal && r.Status == machine.Running {
 					own := *r

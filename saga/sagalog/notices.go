@@ -3,7 +3,6 @@ package sagalog
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -21,29 +20,19 @@ func keyOf(n machine.Notice) string { return n.Instance + "#" + n.Tag }
 
 func fits(n machine.Notice) bool { return len(keyOf(n)) <= maxKey }
 
-// epochStep divides the epochs of nodes that post and read notices. Earlier releases count their epochs up by one.
-const epochStep = 4096
-
-// nextEpoch returns the first multiple of epochStep after an epoch.
-func nextEpoch(epoch int64) int64 { return epoch - epoch%epochStep + epochStep }
-
-// firstEpoch is random, because Purge may have deleted the row of a process that is only paused, and still has an epoch.
-// It is less than the present time in milliseconds, which a takeover stores there.
-func firstEpoch() int64 { return nextEpoch(rand.Int64N(1 << 39)) }
-
 // notices adds the changes for the notices of a Batch. One whose key is too long is left out, so that its saga runs as
 // on a store without notices.
 func (l *changeList) notices(b *machine.Batch) {
 	for _, n := range b.Post {
 		if fits(n) {
-			l.add(insertNotice, nil, keyOf(n), string(n.Kind))
+			l.add(insertNotice, keyOf(n), string(n.Kind))
 		}
 	}
 	for _, n := range b.Remove {
-		l.add(deleteNotice, nil, keyOf(n))
+		l.add(deleteNotice, keyOf(n))
 	}
 	if n := b.Unless; n != nil {
-		l.add(checkNotice, ErrUndoRequested, keyOf(*n))
+		l.require(noUndoRequest, keyOf(*n))
 	}
 }
 
@@ -75,10 +64,10 @@ func (s *SQL) RemoveNotices(ctx context.Context, notices []machine.Notice) error
 	if s.isClosed() {
 		return ErrClosed
 	}
-	for some := range slices.Chunk(notices, maxGroup) {
+	for some := range slices.Chunk(notices, maxInFlight) {
 		l := &changeList{s: s}
 		l.notices(&machine.Batch{Remove: some})
-		if err := s.submit(ctx, request{changes: l.all}); err != nil {
+		if err := s.submit(ctx, l.request); err != nil {
 			return fmt.Errorf("remove notices: %w", err)
 		}
 	}
@@ -95,10 +84,11 @@ func (s *SQL) RequestUndo(ctx context.Context, i *machine.Instance, notice machi
 	if len(readers) == 0 || !fits(notice) {
 		return false, nil
 	}
-	changes, err := s.changesOf(&machine.Batch{Guard: i, Post: []machine.Notice{notice}})
-	if err == nil {
-		err = s.submit(ctx, request{changes: changes})
+	r, err := s.requestOf(&machine.Batch{Guard: i, Post: []machine.Notice{notice}})
+	if err != nil {
+		return false, err
 	}
+	err = s.submit(ctx, r)
 	return err == nil, err
 }
 

@@ -30,6 +30,9 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
 		return deleted, fmt.Errorf("saga log: delete old instances: %w", err)
 	}
+	if err := s.purgeEarlySignals(ctx, before); err != nil {
+		return deleted, fmt.Errorf("saga log: delete old signals: %w", err)
+	}
 	if err := s.purgeNodes(ctx, before); err != nil && !sqlerr.Denied(err) { // nothing else needs DELETE on that table
 		return deleted, fmt.Errorf("saga log: delete old nodes: %w", err)
 	}
@@ -39,7 +42,7 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
 	var keep []string
 	if time.Since(before) > reportDelay {
-		if keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested); err != nil {
+		if keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested, machine.RetryUndo, machine.CheckSignals); err != nil {
 			return 0, err
 		}
 	}

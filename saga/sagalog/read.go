@@ -58,7 +58,7 @@ func (s *SQL) ByBusinessKey(ctx context.Context, tenant, key string) (*machine.L
 	if err := s.awaitPendingCommit(ctx); err != nil {
 		return nil, err
 	}
-	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key = ? AND tenant_id = ?", key, tenant)
+	ids, err := s.column(ctx, "SELECT id FROM {p}state_machine_inst WHERE business_key IN (?, ?) AND tenant_id = ?", key, shortKey(key), tenant)
 	if err == nil && len(ids) == 0 {
 		err = ErrNotFound
 	}
@@ -320,13 +320,15 @@ func (r *record) params(column string) map[string]any {
 }
 
 func (r *record) instance() *machine.Instance {
-	return &machine.Instance{
+	i := &machine.Instance{
 		ID: r.text("id"), MachineID: r.text("machine_id"), Tenant: r.text("tenant_id"), ParentID: r.text("parent_id"),
 		BusinessKey: r.text("business_key"), Started: r.time("gmt_started"), Ended: r.time("gmt_end"), Updated: r.time("gmt_updated"),
 		StartParams: r.params("start_params"), EndParams: r.params("end_params"), Failure: javaerror.Decode(r.bytes("excep")),
 		Status: machine.Status(r.text("status")), Compensation: machine.Status(r.text("compensation_status")), Live: r.flag("is_running"),
 		StartText: r.textView("start_params"), EndText: r.textView("end_params"),
 	}
+	restoreKey(i)
+	return i
 }
 
 func (r *record) row() *machine.Row {
@@ -364,10 +366,10 @@ func (s *SQL) Define(ctx context.Context, d Definition) (Definition, error) {
 	}
 	l := &changeList{s: s}
 	table := s.cfg.TablePrefix + "state_machine_def."
-	l.add(insertDefinition, nil, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
+	l.add(insertDefinition, d.ID, d.Tenant, s.limits.fitLabel(table+"app_name", d.App), d.Name, "AC", s.stamp(d.Created), d.Version, d.Type,
 		d.Content, null(d.RecoverStrategy), null(s.limits.fitLabel(table+"comment_", d.Comment)))
 	if err = l.err; err == nil {
-		err = s.submit(ctx, request{changes: l.all})
+		err = s.submit(ctx, l.request)
 	}
 	if err != nil {
 		return d, fmt.Errorf("saga log: store state machine %q: %w", d.Name, err)

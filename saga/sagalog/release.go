@@ -13,14 +13,17 @@ import (
 
 // A released instance belongs to a placeholder node whose lease has expired, so that earlier releases adopt it as they
 // do the instances of a dead node. Each node has its own placeholder, by which it finds its instances after a restart.
-// Listing a released instance does not take it: of several nodes, the one whose Batch.Restart comes first gets it.
+// Other nodes claim released instances by moving their owner rows. Forward, Compensate and earlier releases take one
+// with its Batch.Restart instead.
 const (
 	placeholderPrefix = "(released) "
 	likePlaceholder   = " LIKE '" + placeholderPrefix + "%'"
 )
 
-func (s *SQL) placeholder() string {
-	sum := sha256.Sum256([]byte(s.cfg.Node)) // the name itself may fill the column
+func (s *SQL) placeholder() string { return placeholderOf(s.cfg.Node) }
+
+func placeholderOf(node string) string {
+	sum := sha256.Sum256([]byte(node)) // the name itself may fill the column
 	return placeholderPrefix + hex.EncodeToString(sum[:16])
 }
 
@@ -29,6 +32,9 @@ func (s *SQL) Release(ctx context.Context, instances map[string]time.Time) error
 	upsert := "ON CONFLICT (node) DO UPDATE SET"
 	if s.dialect == mysql {
 		upsert = "ON DUPLICATE KEY UPDATE"
+	}
+	if err := s.awaitPendingCommit(ctx); err != nil { // the next owner must not miss a write of this one
+		return fmt.Errorf("saga log: release instances: %w", err)
 	}
 	err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
 		if err := s.lockNode(ctx, c); err != nil {
@@ -74,27 +80,3 @@ func (s *SQL) Released(ctx context.Context, id string) (bool, error) {
 
 // AdoptExcept implements Releaser.
 func (s *SQL) AdoptExcept(refused func(id string) bool) { s.refused.Store(&refused) }
-
-// releasedByOthers lists the instances that other nodes have released and this one may be able to run.
-func (s *SQL) releasedByOthers(ctx context.Context) (ids []string, err error) {
-	able, refused := s.canRun.Load(), s.refused.Load()
-	byDefinition := map[string][]string{}
-	err = s.each(ctx, "SELECT i.id, i.machine_id FROM qiao_saga_owner o "+
-		"JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id WHERE i.is_running = ? "+
-		"AND o.node IN (SELECT node FROM qiao_saga_node WHERE node <> ? AND node"+likePlaceholder+")",
-		[]any{true, s.placeholder()}, func(r *record) error {
-			if id, definition := r.text("id"), r.text("machine_id"); refused == nil || !(*refused)(id) {
-				byDefinition[definition] = append(byDefinition[definition], id)
-			}
-			return nil
-		})
-	if err != nil {
-		return nil, fmt.Errorf("saga log: released instances: %w", err)
-	}
-	for definition, some := range byDefinition {
-		if able == nil || (*able)(ctx, definition) {
-			ids = append(ids, some...)
-		}
-	}
-	return ids, nil
-}

@@ -65,7 +65,7 @@ func (m *Memory) SignalsNamed(_ context.Context, ids, names []string) (rows []*m
 	for _, id := range ids {
 		for _, name := range names {
 			for _, n := range slices.Sorted(maps.Keys(m.pending[rowKey{id, name}])) {
-				own := *m.instances[id].Rows[n]
+				own := *m.logOf(id).Rows[n]
 				rows = append(rows, &own)
 			}
 		}

@@ -21,7 +21,8 @@ import (
 // Config says where a SQL store is and who uses it.
 type Config struct {
 	// DB is a MySQL, MariaDB, PostgreSQL or SQLite database with the tables of
-	// script/client/saga/db. The store keeps one connection of it for writing.
+	// script/client/saga/db. The store keeps one connection of it for writing, and
+	// borrows up to four more under load.
 	// Open SQLite with journal_mode(WAL) and busy_timeout.
 	DB *sql.DB
 	// Node names this process among those that share the tables: equal after a
@@ -90,10 +91,13 @@ type SQL struct {
 	dialect dialect
 	limits  limits
 	session session
-	epoch   atomic.Int64
-	// unconfirmedLeases are the values of alive_until from commits of beginEpoch whose outcome is unknown.
-	unconfirmedLeases []int64
-	entries           chan *entry
+	// atOnce builds the single statement that writes a whole group. It is nil if the database has none.
+	atOnce  oneStatement
+	epochs  epochs
+	entries chan *entry
+	// adopted are the sagas that this node has taken over and not yet restarted.
+	adopted adoptedSet
+	orphans orphanSearch
 	// reading and retrying are semaphores: for the queries of readers, and for writes that have met a lock.
 	reading, retrying chan struct{}
 	// doubts counts the writes that have returned with an unknown outcome, and settled those of them that the database
@@ -103,6 +107,7 @@ type SQL struct {
 	canRun atomic.Pointer[func(context.Context, string) bool]
 	// refused is that of AdoptExcept.
 	refused atomic.Pointer[func(string) bool]
+	// closed is nil in a store that only reads.
 	closed  <-chan struct{}
 	stop    context.CancelFunc
 	stopped sync.WaitGroup
@@ -118,6 +123,8 @@ func openReader(ctx context.Context, cfg Config) (*SQL, error) {
 		return nil, err
 	}
 	s := &SQL{cfg: cfg, limits: unlimited, reading: make(chan struct{}, maxReads)}
+	s.epochs.changing = newLock()
+	s.adopted.changing = newLock()
 	return s, s.probe(ctx)
 }
 
@@ -131,6 +138,7 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 		return nil, err
 	}
 	s.session = s.chooseSession(ctx)
+	s.atOnce = s.chooseOneStatement(ctx)
 	if err := s.join(ctx); err != nil {
 		return nil, fmt.Errorf("saga log: node %s: %w", s.cfg.Node, err)
 	}
@@ -139,8 +147,7 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 	life, stop := context.WithCancel(context.WithoutCancel(ctx))
 	s.closed = life.Done()
 	s.stop = stop
-	s.stopped.Go(func() { s.writeLoop(life) })
-	s.stopped.Go(func() { s.renewLease(life) })
+	s.stopped.Go(func() { s.newDispatcher().run(life) })
 	return s, nil
 }
 
@@ -151,6 +158,19 @@ func (s *SQL) isClosed() bool {
 	default:
 		return false
 	}
+}
+
+// whileOpen returns a context that also ends when the store is closed.
+func (s *SQL) whileOpen(ctx context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		select {
+		case <-s.closed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 // Location implements Local.

@@ -72,7 +72,7 @@ type Store interface {
 	// stopped, without those inside others.
 	Interrupted(ctx context.Context) ([]*machine.Log, error)
 	// Adopt takes over what nodes that have died were running, and returns it. It may wait for a node's heartbeat.
-	// With ErrNodeLocked it returns what the other nodes were running.
+	// It may return some instances together with an error, such as ErrNodeLocked for one of several nodes.
 	Adopt(ctx context.Context) ([]*machine.Log, error)
 	// Define stores a definition, unless the newest of its name and tenant has
 	// the same version and content. It returns the one that is in force.
@@ -109,8 +109,8 @@ type Selective interface {
 	AdoptOnly(able func(ctx context.Context, definition string) bool)
 }
 
-// Releaser is a Store whose node can give up single instances. Adopt returns them to other nodes without waiting for a
-// lease, and Interrupted to this one, until a node writes their Batch.Restart.
+// Releaser is a Store whose node can give up single instances. Adopt gives them to other nodes without waiting for a
+// lease. Until then, Interrupted returns them to this one.
 type Releaser interface {
 	// Release gives up instances of this node, by id, if they still have the given Instance.Updated.
 	Release(ctx context.Context, instances map[string]time.Time) error
@@ -118,6 +118,12 @@ type Releaser interface {
 	Released(ctx context.Context, id string) (bool, error)
 	// AdoptExcept makes Adopt skip the released instances for which refused is true.
 	AdoptExcept(refused func(id string) bool)
+}
+
+// Owner is a Store that records which node runs each saga.
+type Owner interface {
+	// Owns reports whether this node is the owner of a running saga.
+	Owns(ctx context.Context, id string) (bool, error)
 }
 
 // Pruner is a Store that can delete the nested instances which retries have left behind.

@@ -30,11 +30,14 @@ type session struct {
 	// setup limits the waits of a connection, which must then stay out of the application's pool. It may be empty.
 	setup string
 	begin string
+	// limited means that the database has accepted the time-outs.
+	limited bool
 }
 
 // chooseSession returns the session with time-outs, or the plain one if a proxy or a compatible database refuses those.
 func (s *SQL) chooseSession(ctx context.Context) session {
-	var plain, limited session
+	var plain session
+	limited := session{limited: true}
 	switch s.dialect {
 	case sqlite:
 		return session{begin: "BEGIN IMMEDIATE"}
@@ -53,14 +56,18 @@ func (s *SQL) chooseSession(ctx context.Context) session {
 	return limited
 }
 
-// inTx runs f in a transaction on a connection of its own, and again as long as it meets a lock.
+// inTx runs f in a transaction on a connection of its own. It starts again after a lock time-out or a deadlock.
 func (s *SQL) inTx(ctx context.Context, f func(context.Context, *sql.Conn) error) error {
 	for {
-		if err := s.session.run(ctx, s.cfg.DB, f); !sqlerr.LockTimeout(err) || ctx.Err() != nil {
+		err := s.session.run(ctx, s.cfg.DB, f)
+		if !sqlerr.LockTimeout(err) && !lostRace(err) || ctx.Err() != nil {
 			return err
 		}
 	}
 }
+
+// lostRace reports whether the database has rolled a transaction back in favour of a concurrent one.
+func lostRace(err error) bool { return sqlerr.Deadlock(err) && !errors.Is(err, ErrUnanswered) }
 
 // run runs f in a transaction on a connection of its own.
 func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *sql.Conn) error) error {
@@ -88,7 +95,7 @@ func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 	return c, nil
 }
 
-// errNotBegun marks the failure of a transaction's first statement.
+// errNotBegun marks a failure before any change was sent, such as that of a transaction's first statement.
 var errNotBegun = errors.New("begin a transaction")
 
 // onConn runs f in a transaction. After an error the connection may still be inside
@@ -120,3 +127,24 @@ func (s *SQL) forUpdate() string {
 	}
 	return " FOR UPDATE"
 }
+
+// forShare makes a SELECT hold up the writers of a row, but not other readers that lock it this way.
+func (s *SQL) forShare() string {
+	return [...]string{mysql: " LOCK IN SHARE MODE", postgresql: " FOR SHARE", sqlite: ""}[s.dialect]
+}
+
+// lock is a mutex that may be held during a query, because a context ends the wait for it.
+type lock chan struct{}
+
+func newLock() lock { return make(lock, 1) }
+
+func (l lock) acquire(ctx context.Context) error {
+	select {
+	case l <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (l lock) release() { <-l }

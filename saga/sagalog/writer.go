@@ -11,53 +11,47 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// maxGroup bounds how many Batches share a transaction.
-const maxGroup = 512
-
-// request is what one caller writes. Without changes or a heartbeat it only waits for the writes before it.
-type request struct {
-	changes   []change
-	heartbeat bool
-	// epoch is the node's epoch when the request was submitted.
-	epoch int64
-}
-
-// entry is a request in the writer's queue.
+// entry is a request in the dispatcher's queue.
 type entry struct {
 	request
-	// taken is set by whoever comes first: the writer, or a caller who withdraws the entry.
-	taken atomic.Bool
-	done  chan error
+	// term is the node's term when the request was submitted.
+	term int64
+	// state is one of queued, sending and abandoned.
+	state atomic.Int32
+	// groupLimit is the largest group that the entry may join. It shrinks while failed groups are split; 0 is no limit.
+	groupLimit int
+	// failures counts the attempts that have failed for no reason of the entry's own, such as a deadlock.
+	failures int
+	done     chan error
 }
+
+// The states of an entry.
+const (
+	queued int32 = iota
+	sending
+	// abandoned: the caller has stopped waiting, so the entry must not be sent again.
+	abandoned
+)
 
 // Write implements Store.
 func (s *SQL) Write(ctx context.Context, b *machine.Batch) error {
-	changes, err := s.changesOf(b)
+	r, err := s.requestOf(b)
 	if err != nil {
 		return fmt.Errorf("saga log: %w", err)
 	}
-	err = s.submit(ctx, request{changes: changes})
+	err = s.submit(ctx, r)
+	if err == nil && b.Restart != nil {
+		s.adopted.remove(b.Restart.ID)
+	}
 	if errors.Is(err, ErrTaken) {
 		s.disown(ctx, b)
 	}
 	return err
 }
 
-// disown keeps Interrupted from returning an instance that a Java engine has taken over, which leaves it under this
-// node's name. A row with an older time was not taken over: the database has lost what was written last.
-func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
-	i, known := b.Instance(), b.Instance().Updated
-	if b.Restart != nil {
-		known = b.Before
-	}
-	if log, err := s.Load(ctx, i.ID); err == nil && log.Instance.Updated.After(known) {
-		_ = s.submit(ctx, request{changes: []change{{kind: disown, args: []any{i.ID, s.cfg.Node}}}})
-	}
-}
-
 // Check implements Checker.
 func (s *SQL) Check(b *machine.Batch) error {
-	if _, err := s.changesOf(b); err != nil {
+	if _, err := s.requestOf(b); err != nil {
 		return fmt.Errorf("saga log: %w", err)
 	}
 	return nil
@@ -65,14 +59,10 @@ func (s *SQL) Check(b *machine.Batch) error {
 
 // submit writes a request, and waits until it is durable or ctx ends.
 func (s *SQL) submit(ctx context.Context, r request) error {
-	r.epoch = s.epoch.Load()
-	err := s.writeGrouped(ctx, r)
-	for sqlerr.LockTimeout(err) {
-		if len(r.changes) == 0 { // it needs only this node's row, and must not queue behind those that need others
-			err = s.writeGrouped(ctx, r)
-		} else {
-			err = s.writeAlone(ctx, r)
-		}
+	_, term := s.epochs.present()
+	err := s.writeGrouped(ctx, r, term)
+	for sqlerr.LockTimeout(err) && !errors.Is(err, ErrUnanswered) {
+		err = s.writeAlone(ctx, r, term)
 	}
 	return err
 }
@@ -81,12 +71,12 @@ func (s *SQL) submit(ctx context.Context, r request) error {
 // unless the database stalls.
 const writeGrace = 100 * time.Millisecond
 
-// writeGrouped hands a request to the writer.
-func (s *SQL) writeGrouped(ctx context.Context, r request) error {
-	if ctx.Err() != nil { // looked at after the epoch: what ended before Return writes nothing in the new one
+// writeGrouped hands a request to the dispatcher.
+func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
+	if ctx.Err() != nil { // checked after the term was read: a context that ended before Return writes nothing after it
 		return notWritten(ctx)
 	}
-	e := &entry{request: r, done: make(chan error, 1)}
+	e := &entry{request: r, term: term, done: make(chan error, 1)}
 	select {
 	case s.entries <- e:
 	case <-s.closed:
@@ -106,7 +96,7 @@ func (s *SQL) writeGrouped(ctx context.Context, r request) error {
 		return err
 	case <-time.After(writeGrace):
 	}
-	if !e.taken.Swap(true) || len(r.changes) == 0 {
+	if e.state.Swap(abandoned) == queued {
 		return notWritten(ctx)
 	}
 	s.doubts.Add(1)
@@ -117,8 +107,8 @@ func notWritten(ctx context.Context) error {
 	return fmt.Errorf("saga log: %w: %w", ErrNotWritten, context.Cause(ctx))
 }
 
-// writeAlone writes a request beside the writer, so that its wait for a lock delays no other saga.
-func (s *SQL) writeAlone(ctx context.Context, r request) error {
+// writeAlone writes a request on a connection of its own, so that its wait for a lock delays no other saga.
+func (s *SQL) writeAlone(ctx context.Context, r request, term int64) error {
 	select {
 	case s.retrying <- struct{}{}:
 		defer func() { <-s.retrying }()
@@ -127,88 +117,97 @@ func (s *SQL) writeAlone(ctx context.Context, r request) error {
 	case <-ctx.Done():
 		return notWritten(ctx)
 	}
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := s.whileOpen(ctx)
 	defer cancel()
-	go func() {
-		select {
-		case <-s.closed:
-			cancel()
-		case <-ctx.Done():
+	c := s.newConnection()
+	defer c.drop()
+	e := &entry{request: r, term: term, done: make(chan error, 1)}
+	for again := true; again; {
+		epoch, present := s.epochs.present()
+		if present != term {
+			return s.fenced()
 		}
-	}()
-	w := s.newConnection()
-	defer w.drop()
-	err := w.transact(ctx, func(ctx context.Context) error {
-		if err := w.apply(ctx, []request{r}); err != nil {
-			return err
-		}
-		return w.fence(ctx, []request{r}) // last, because the writer needs the same row
-	})
+		again = len(c.attempt(ctx, []*entry{e}, epoch, patient)) > 0
+	}
+	err := <-e.done
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ErrUnanswered) {
 		return notWritten(ctx)
 	}
 	return err
 }
 
-// awaitPendingCommit waits until the writes with an unknown outcome have ended, so that a read sees their result. An
-// empty transaction does that, as each one locks this node's row before it commits.
-func (s *SQL) awaitPendingCommit(ctx context.Context) error {
-	doubts := s.doubts.Load()
-	if doubts <= s.settled.Load() {
-		return nil
-	}
-	if err := s.submit(ctx, request{}); err != nil && !errors.Is(err, ErrFenced) {
-		return err
-	}
-	s.settled.Store(doubts) // at worst it replaces a higher count, and the next read waits again
-	return nil
-}
+// maxFailures is how often an entry is sent again after a failure that is not its own.
+const maxFailures = 5
 
-// writeLoop is the group commit: all waiting entries share the next transaction.
-func (s *SQL) writeLoop(ctx context.Context) {
-	w := s.newConnection()
-	defer w.drop()
-	for {
-		select {
-		case first := <-s.entries:
-			s.writeGroup(ctx, w, s.takeGroup(first))
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// takeGroup takes the waiting entries, except those that were withdrawn.
-func (s *SQL) takeGroup(e *entry) (group []*entry) {
-	for {
-		if !e.taken.Swap(true) {
-			group = append(group, e)
-		}
-		if len(group) == maxGroup || len(s.entries) == 0 {
-			return group
-		}
-		e = <-s.entries
-	}
-}
-
-// writeGroup writes the entries in one transaction. If that has certainly failed it writes them one by one, so that a
-// bad entry does not fail the others. After a lock time-out their callers do that.
-func (s *SQL) writeGroup(ctx context.Context, w *connection, group []*entry) {
-	if len(group) == 0 {
-		return
-	}
+// attempt writes a group. It answers the entries whose outcome is final, and returns those that are to be sent again.
+func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, mode writeMode) (again []*entry) {
 	requests := make([]request, len(group))
-	for i, e := range group {
-		requests[i] = e.request
-	}
-	err := w.write(ctx, requests)
-	if err == nil || len(group) == 1 || errors.Is(err, ErrUnanswered) || sqlerr.LockTimeout(err) || ctx.Err() != nil {
-		for _, e := range group {
-			e.done <- err
+	for n, e := range group {
+		requests[n] = e.request
+		if e.failures > 0 && mode == packed { // an ordinary transaction gives a precise error
+			mode = stepwise
 		}
-		return
 	}
-	for i, e := range group {
-		e.done <- w.write(ctx, requests[i:i+1])
+	err := c.write(ctx, requests, epoch, mode)
+	if err == nil || ctx.Err() != nil || sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
+		return answer(group, err)
 	}
+	if errors.Is(err, errCondition) || sqlerr.Duplicate(err) {
+		refusals, present, diagnosisErr := c.diagnose(ctx, requests)
+		if diagnosisErr == nil && !c.store.epochs.confirm(present) {
+			return answer(group, c.store.fenced())
+		}
+		if len(group) == 1 && diagnosisErr == nil && errors.Is(refusals[0], ErrExists) && sqlerr.Duplicate(err) {
+			refusals[0] = fmt.Errorf("%w: %w", refusals[0], err) // in a larger group it may be about another request
+		}
+		for n, refusal := range refusals {
+			if refusal != nil {
+				group[n].done <- refusal
+			} else {
+				again = append(again, group[n])
+			}
+		}
+		if diagnosisErr == nil && (len(again) < len(group) || present != epoch) {
+			return again
+		}
+	}
+	return retryOrSplit(group, err)
+}
+
+// retryOrSplit deals with a failure that no condition explains. A lost race is retried. Otherwise one of the entries may be
+// at fault, for example with a value that the database refuses, and halving the group finds it in few rounds.
+func retryOrSplit(group []*entry, err error) (again []*entry) {
+	transient := lostRace(err) || errors.Is(err, errCondition)
+	for _, e := range group {
+		switch {
+		case transient && e.failures < maxFailures:
+			e.failures++
+			again = append(again, e)
+		case len(group) > 1:
+			e.groupLimit = (len(group) + 1) / 2
+			again = append(again, e)
+		default:
+			return answer(group, err)
+		}
+	}
+	return again
+}
+
+// answer gives all entries the same outcome, as one of the errors of a Store. It returns no entries to send again.
+func answer(group []*entry, err error) []*entry {
+	switch {
+	case err == nil, errors.Is(err, ErrFenced):
+	case errors.Is(err, ErrUnanswered):
+		err = fmt.Errorf("saga log: %w", err)
+	case sqlerr.Duplicate(err):
+		err = fmt.Errorf("saga log: %w: %w", ErrExists, err)
+	case sqlerr.BadValue(err):
+		err = fmt.Errorf("saga log: %w: %w", ErrValue, err)
+	default:
+		err = fmt.Errorf("saga log: %w", err)
+	}
+	for _, e := range group {
+		e.done <- err
+	}
+	return nil
 }

@@ -1,0 +1,292 @@
+package sagalog
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// Lister is a Store that can list its sagas.
+type Lister interface {
+	// List yields the sagas that match a filter, in descending order of their ids, which is the newest first. It reads
+	// them in pages, so stopping early is cheap. An error ends the sequence.
+	List(ctx context.Context, f Filter) iter.Seq2[Summary, error]
+	// EarlySignals returns the signals that wait for the start of their sagas, the oldest first. An empty tenant means all.
+	EarlySignals(ctx context.Context, tenant string) ([]Signal, error)
+}
+
+// State says how far a saga has come. It sums up the columns status, compensation_status and is_running.
+type State string
+
+// The states. A saga is in exactly one of them.
+const (
+	// StateRunning: it has not ended. It may be waiting, or undoing its steps.
+	StateRunning State = "running"
+	// StateSucceeded: it has succeeded, and was not undone afterwards.
+	StateSucceeded State = "succeeded"
+	// StateUndone: it has failed or was cancelled, and has left nothing behind.
+	StateUndone State = "undone"
+	// StateHalted: it has stopped half-way without being undone. Forward or Compensate continues it.
+	StateHalted State = "halted"
+	// StateUndoFailed: one of its compensations has failed, so it is half undone.
+	StateUndoFailed State = "undo-failed"
+)
+
+// stateConditions select the instances i of each state, as StateOf defines it. {ended} stands for "not running".
+var stateConditions = map[State]string{
+	StateRunning:    "NOT ({ended})",
+	StateSucceeded:  "{ended} AND i.compensation_status IS NULL AND i.status = 'SU'",
+	StateUndone:     "{ended} AND (i.compensation_status = 'SU' OR i.compensation_status IS NULL AND i.status = 'FA')",
+	StateHalted:     "{ended} AND i.compensation_status IS NULL AND i.status NOT IN ('SU', 'FA')",
+	StateUndoFailed: "{ended} AND i.compensation_status <> 'SU'",
+}
+
+// StateOf returns the state of an instance.
+func StateOf(i *machine.Instance) State {
+	switch {
+	case i.Live:
+		return StateRunning
+	case i.Compensation == machine.Succeeded:
+		return StateUndone
+	case i.Compensation != "":
+		return StateUndoFailed
+	case i.Status == machine.Succeeded:
+		return StateSucceeded
+	case i.Status == machine.Failed:
+		return StateUndone
+	}
+	return StateHalted
+}
+
+// Filter selects sagas. They must match every field that is set.
+type Filter struct {
+	State       State
+	BusinessKey string
+	// Name is the name of a saga in code, without its version, or of a state machine.
+	Name string
+	// Tenant is set by saga.Engine.List.
+	Tenant string
+	// InDoubt selects the sagas that have Summary.StepsInDoubt, and UnreadSignals those that have Summary.UnreadSignals.
+	// Only these two also select nested sagas.
+	InDoubt, UnreadSignals bool
+}
+
+func (f Filter) validate() error {
+	if _, known := stateConditions[f.State]; !known && f.State != "" {
+		return fmt.Errorf("saga log: there is no state %q: want one of %q", f.State, slices.Sorted(maps.Keys(stateConditions)))
+	}
+	return nil
+}
+
+// Summary describes a saga in a list.
+type Summary struct {
+	ID string `json:"id"`
+	// Name is that of its definition, such as "order@1" for a saga in code.
+	Name        string    `json:"name"`
+	BusinessKey string    `json:"businessKey,omitempty"`
+	State       State     `json:"state"`
+	Started     time.Time `json:"started"`
+	Ended       time.Time `json:"ended,omitzero"`
+	// Failure is the message of the error that ended it.
+	Failure string `json:"failure,omitempty"`
+	// UndoFailure names the last compensation that has failed and has not succeeded since, with its error.
+	UndoFailure string `json:"undoFailure,omitempty"`
+	// Retrying means that the engines will retry that compensation. A coordinator's retries are not shown.
+	Retrying bool `json:"retrying,omitempty"`
+	// StepsInDoubt names the steps of a succeeded saga in code that failed with an unknown outcome, and were not undone.
+	StepsInDoubt []string `json:"stepsInDoubt,omitempty"`
+	// UnreadSignals were accepted for the saga, but it has ended without receiving them.
+	UnreadSignals []Signal `json:"unreadSignals,omitempty"`
+}
+
+// Signal is a signal that no saga has received.
+type Signal struct {
+	// Saga is the id of the saga that it was sent to. It is empty if that has not started.
+	Saga        string `json:"saga,omitempty"`
+	BusinessKey string `json:"businessKey,omitempty"`
+	Name        string `json:"name"`
+	// Payload is the JSON of the value that was sent.
+	Payload json.RawMessage `json:"payload"`
+	Sent    time.Time       `json:"sent"`
+}
+
+// SignalOf describes the row of a signal to an instance.
+func SignalOf(r *machine.Row, i *machine.Instance) Signal {
+	text, _ := r.Input.(string)
+	return Signal{Saga: i.ID, BusinessKey: i.BusinessKey, Name: r.Name, Payload: json.RawMessage(cmp.Or(text, "null")), Sent: r.Started}
+}
+
+// summarize describes a saga, and reports whether it matches the filter.
+func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
+	i := log.Instance
+	s := Summary{ID: i.ID, Name: d.Name, BusinessKey: i.BusinessKey, State: StateOf(i), Started: i.Started}
+	if !i.Live {
+		s.Ended = i.Ended
+	}
+	if i.Failure != nil {
+		s.Failure = i.Failure.Message
+	}
+	h := history.New(log.Rows)
+	if s.State != StateUndone {
+		s.UndoFailure = undoFailure(h)
+	}
+	if d.Type == Code && s.State == StateSucceeded {
+		for _, r := range slices.Backward(h.InDoubt()) {
+			s.StepsInDoubt = append(s.StepsInDoubt, r.Name)
+		}
+	}
+	for _, r := range log.Rows {
+		if history.Kind(r.Type) == history.Signal && !r.Finished() && s.State != StateRunning && s.State != StateHalted {
+			s.UnreadSignals = append(s.UnreadSignals, SignalOf(r, i))
+		}
+	}
+	name := d.Name
+	if d.Type == Code {
+		name = strings.TrimSuffix(name, "@"+d.Version)
+	}
+	matches := (f.State == "" || f.State == s.State) && (f.Name == "" || f.Name == name) && (f.Tenant == "" || f.Tenant == i.Tenant) &&
+		(!f.InDoubt || len(s.StepsInDoubt) > 0) && (!f.UnreadSignals || len(s.UnreadSignals) > 0) &&
+		(i.ParentID == "" || f.InDoubt || f.UnreadSignals)
+	return s, matches
+}
+
+func undoFailure(h *history.History) string {
+	for _, r := range slices.Backward(h.Rows()) {
+		if r.IsCompensation() && r.Failure != nil && h.Undo(&machine.Row{ID: r.CompensatedFor}).Status != machine.Succeeded {
+			return r.Name + ": " + r.Failure.Message
+		}
+	}
+	return ""
+}
+
+// List is SQL.List for tools. It only reads, and does not join cfg.Node.
+func List(ctx context.Context, cfg Config, f Filter) iter.Seq2[Summary, error] {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
+		return func(yield func(Summary, error) bool) { yield(Summary{}, err) }
+	}
+	return s.List(ctx, f)
+}
+
+// EarlySignals is SQL.EarlySignals for tools. It only reads, and does not join cfg.Node.
+func EarlySignals(ctx context.Context, cfg Config, tenant string) ([]Signal, error) {
+	s, err := openReader(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return s.EarlySignals(ctx, tenant)
+}
+
+// listPage is how many sagas List reads at once.
+const listPage = 100
+
+// List implements Lister. Only a filter with a business key has an index; the others scan the table.
+func (s *SQL) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
+	return func(yield func(Summary, error) bool) {
+		if err := s.list(ctx, f, func(found Summary) bool { return yield(found, nil) }); err != nil {
+			yield(Summary{}, err)
+		}
+	}
+}
+
+func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) error {
+	if err := f.validate(); err != nil {
+		return err
+	}
+	retries, err := s.Notices(ctx, machine.RetryUndo, machine.Unreported)
+	if err != nil {
+		return err
+	}
+	posted := map[machine.Notice]bool{}
+	for _, n := range retries {
+		posted[n] = true
+	}
+	definitions := map[string]Definition{}
+	for before := ""; ; {
+		ids, err := s.pageOf(ctx, f, before)
+		if err != nil {
+			return fmt.Errorf("saga log: list sagas: %w", err)
+		}
+		logs, err := s.loadAll(ctx, ids, true)
+		if err != nil {
+			return err
+		}
+		slices.SortFunc(logs, func(a, b *machine.Log) int {
+			return slices.Index(ids, a.Instance.ID) - slices.Index(ids, b.Instance.ID)
+		})
+		for _, log := range logs {
+			id := log.Instance.MachineID
+			if _, known := definitions[id]; !known {
+				d, err := s.ByID(ctx, id)
+				if err != nil && !errors.Is(err, ErrNotFound) {
+					return err
+				}
+				definitions[id] = d
+			}
+			found, matches := f.summarize(log, definitions[id])
+			found.Retrying = slices.ContainsFunc(retryNotices(log.Instance), func(n machine.Notice) bool { return posted[n] })
+			if matches && !yield(found) {
+				return nil
+			}
+		}
+		if len(ids) < listPage {
+			return nil
+		}
+		before = ids[len(ids)-1]
+	}
+}
+
+// pageOf returns the ids of the next sagas that may match a filter. before is the last id of the previous page.
+func (s *SQL) pageOf(ctx context.Context, f Filter, before string) ([]string, error) {
+	where := []string{"1 = 1"}
+	var args []any
+	add := func(wanted bool, condition string, values ...any) {
+		if wanted {
+			where = append(where, "("+strings.ReplaceAll(condition, "{ended}", "i.is_running = "+s.falseLiteral())+")")
+			args = append(args, values...)
+		}
+	}
+	const hasRow = "EXISTS (SELECT 1 FROM {p}state_inst r WHERE r.machine_inst_id = i.id AND "
+	add(before != "", "i.id < ?", before)
+	add(f.State != "", stateConditions[f.State])
+	add(f.Tenant != "", "i.tenant_id = ?", f.Tenant)
+	add(f.BusinessKey != "", "i.business_key IN (?, ?)", f.BusinessKey, shortKey(f.BusinessKey))
+	add(f.Name != "", "i.machine_id IN (SELECT id FROM {p}state_machine_def WHERE SUBSTR(name, 1, "+
+		fmt.Sprint(utf8.RuneCountInString(f.Name))+") = ?)", f.Name)
+	add(f.InDoubt, stateConditions[StateSucceeded]+" AND "+hasRow+"r.status = 'UN')")
+	add(f.UnreadSignals, "{ended} AND "+hasRow+"r.status = 'RU' AND r.type = 'Signal')")
+	return s.column(ctx, fmt.Sprintf("SELECT i.id FROM {p}state_machine_inst i WHERE %s ORDER BY i.id DESC LIMIT %d",
+		strings.Join(where, " AND "), listPage), args...)
+}
+
+// List implements Lister.
+func (m *Memory) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
+	return func(yield func(Summary, error) bool) {
+		if err := f.validate(); err != nil {
+			yield(Summary{}, err)
+			return
+		}
+		m.mu.Lock()
+		ids := slices.Sorted(maps.Keys(m.instances))
+		m.mu.Unlock()
+		for _, id := range slices.Backward(ids) {
+			log, _ := m.Load(ctx, id) // a Memory deletes nothing
+			d, _ := m.ByID(ctx, log.Instance.MachineID)
+			found, matches := f.summarize(log, d)
+			if matches && (f.BusinessKey == "" || f.BusinessKey == found.BusinessKey) && !yield(found, nil) {
+				return
+			}
+		}
+	}
+}

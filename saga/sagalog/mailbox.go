@@ -1,0 +1,85 @@
+package sagalog
+
+import (
+	"context"
+	"crypto/sha256"
+	"database/sql"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// A signal that is sent to a business key before its saga has started waits in a mailbox: it is a row of seata_state_inst
+// whose instance does not exist. Its ServiceName is the tenant, and its ServiceMethod and Input are a signal's. The row's
+// BusinessKey is only for people, and may be shortened.
+
+// The ids of mailboxes lie between these two in every collation, so the index of machine_inst_id finds them.
+const (
+	mailboxPrefix = "mailbox"
+	afterMailbox  = "mailboy"
+	isMailbox     = "machine_inst_id > '" + mailboxPrefix + "' AND machine_inst_id < '" + afterMailbox + "'"
+)
+
+// Mailbox returns the id under which the signals for a business key wait until its saga has started.
+func Mailbox(tenant, businessKey string) string {
+	sum := sha256.Sum256([]byte(tenant + "\x00" + businessKey))
+	return mailboxPrefix + hex.EncodeToString(sum[:16])
+}
+
+// EarlySignals implements Lister.
+func (s *SQL) EarlySignals(ctx context.Context, tenant string) (all []Signal, err error) {
+	err = s.each(ctx, "SELECT "+rowColumns+" FROM {p}state_inst WHERE "+isMailbox+" AND status = ? ORDER BY gmt_started, id",
+		[]any{string(machine.Running)}, func(r *record) error {
+			all = appendEarly(all, r.row(), tenant)
+			return nil
+		})
+	if err != nil {
+		return nil, fmt.Errorf("saga log: list the signals whose sagas have not started: %w", err)
+	}
+	return all, nil
+}
+
+// EarlySignals implements Lister.
+func (m *Memory) EarlySignals(_ context.Context, tenant string) (all []Signal, err error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(m.mailboxes)) {
+		for _, r := range m.mailboxes[id].Rows {
+			all = appendEarly(all, r, tenant)
+		}
+	}
+	slices.SortStableFunc(all, func(a, b Signal) int { return a.Sent.Compare(b.Sent) })
+	return all, nil
+}
+
+func appendEarly(all []Signal, r *machine.Row, tenant string) []Signal {
+	if r.Finished() || tenant != "" && r.ServiceName != tenant {
+		return all
+	}
+	return append(all, SignalOf(r, &machine.Instance{BusinessKey: r.BusinessKey}))
+}
+
+// purgeEarlySignals deletes the rows of mailboxes that were passed on to their sagas before a time. A signal whose saga
+// has never started stays, so that it can still be listed.
+func (s *SQL) purgeEarlySignals(ctx context.Context, before time.Time) error {
+	old, args := " AND status <> ? AND gmt_end < ?", []any{string(machine.Running), s.stamp(before)}
+	mailboxes, err := s.column(ctx, "SELECT DISTINCT machine_inst_id FROM {p}state_inst WHERE "+isMailbox+old, args...)
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(mailboxes, purgeChunk) {
+		in, keys := inList(some)
+		err := s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
+			_, err := c.ExecContext(ctx, s.q("DELETE FROM {p}state_inst WHERE machine_inst_id IN "+in+old), append(keys, args...)...)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

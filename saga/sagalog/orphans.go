@@ -1,0 +1,271 @@
+package sagalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// A running saga normally has a row in qiao_saga_owner. This file has the two exceptions: a state machine that a Java engine
+// runs, as Java knows no owners, and an orphan, whose row a release up to 0.5.0 has deleted by mistake.
+
+// adoptedSet has the sagas that this node has taken from other nodes, and has not yet restarted. Such a saga carries the
+// gmt_updated of its previous owner, so it looks like one that Java has taken from this node.
+type adoptedSet struct {
+	// changing is held while sagas are adopted or disowned, until that has been committed.
+	changing lock
+
+	mu  sync.Mutex
+	ids map[string]bool
+}
+
+func (a *adoptedSet) add(ids []string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.ids == nil {
+		a.ids = map[string]bool{}
+	}
+	for _, id := range ids {
+		a.ids[id] = true
+	}
+}
+
+func (a *adoptedSet) remove(id string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	delete(a.ids, id)
+}
+
+func (a *adoptedSet) has(id string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.ids[id]
+}
+
+func (a *adoptedSet) list() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Sorted(maps.Keys(a.ids))
+}
+
+// lockAdopted acquires adopted.changing. No write of an earlier holder can take effect afterwards.
+func (s *SQL) lockAdopted(ctx context.Context) error {
+	if err := s.adopted.changing.acquire(ctx); err != nil {
+		return err
+	}
+	if err := s.awaitPendingCommit(ctx); err != nil {
+		s.adopted.changing.release()
+		return err
+	}
+	return nil
+}
+
+// forgetLost removes the sagas from the adopted set that this node does not own, for example because another node's claim
+// came first.
+func (s *SQL) forgetLost(ctx context.Context) error {
+	if err := s.lockAdopted(ctx); err != nil {
+		return err
+	}
+	defer s.adopted.changing.release()
+	for ids := range slices.Chunk(s.adopted.list(), purgeChunk) {
+		in, args := inList(ids)
+		owned, err := s.column(ctx, "SELECT machine_inst_id FROM qiao_saga_owner WHERE machine_inst_id IN "+in+" AND node = ?", append(args, s.cfg.Node)...)
+		if err != nil {
+			return fmt.Errorf("saga log: read the owners of adopted sagas: %w", err)
+		}
+		for _, id := range ids {
+			if !slices.Contains(owned, id) {
+				s.adopted.remove(id)
+			}
+		}
+	}
+	return nil
+}
+
+// disown deletes this node's owner row of a state machine that a Java engine has taken over, after a batch was refused
+// for that reason. Otherwise this node would resume the saga at its next start, while Java runs it. If the instance's
+// time is older than the batch's, nobody has taken it over: the database has lost its last writes.
+func (s *SQL) disown(ctx context.Context, b *machine.Batch) {
+	id, known := b.Instance().ID, b.Instance().Updated
+	if b.Restart != nil {
+		known = b.Before
+	}
+	var updated time.Time
+	err := s.each(ctx, "SELECT i.gmt_updated FROM qiao_saga_owner o JOIN {p}state_machine_inst i ON i.id = o.machine_inst_id "+
+		"WHERE o.machine_inst_id = ? AND o.node = ? AND NOT "+isCode, []any{id, s.cfg.Node}, func(r *record) error {
+		updated = r.time("gmt_updated")
+		return nil
+	})
+	if err != nil || !updated.After(known) || s.lockAdopted(ctx) != nil {
+		return
+	}
+	defer s.adopted.changing.release()
+	if s.adopted.has(id) {
+		return
+	}
+	l := &changeList{s: s}
+	l.add(disown, id, s.cfg.Node)
+	_ = s.submit(ctx, l.request) // after a failure the row stays, which does not lose the saga
+}
+
+// isCode is true for an instance i of a saga in code.
+const isCode = "EXISTS (SELECT 1 FROM {p}state_machine_def d WHERE d.id = i.machine_id AND d.type = '" + Code + "')"
+
+// javaTimeout is the default time-out of Seata's engine. A state machine that has had no owner for less may be Java's.
+const javaTimeout = 30 * time.Minute
+
+// orphan is a running saga without an owner that no Java engine can be running.
+type orphan struct {
+	*machine.Instance
+	inCode bool
+}
+
+// goID matches the ids of NewID.
+var goID = regexp.MustCompile(`^[0-9a-f]{26}$`)
+
+// adoptable reports whether resuming the orphan is up to a Go engine. A state machine with another kind of id may have been
+// started by Java. If it has a coordinator, its time-out makes that roll it back.
+func (o orphan) adoptable() bool { return o.inCode || goID.MatchString(o.ID) }
+
+// readOrphans lists the orphans among the instances that a condition selects.
+func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
+	err = s.each(ctx, "SELECT i.id, i.machine_id, i.gmt_updated, "+isCode+" AS in_code FROM {p}state_machine_inst i WHERE "+condition+
+		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)",
+		append(args, true), func(r *record) error {
+			if o := (orphan{r.instance(), r.flag("in_code")}); o.inCode || time.Since(o.Updated) > javaTimeout {
+				all = append(all, o)
+			}
+			return nil
+		})
+	return all, err
+}
+
+// orphanSearch remembers the last scan for orphans. No index helps to find running instances, so the scan reads the whole
+// table. It therefore runs in the background, and the longer it takes, the less often.
+type orphanSearch struct {
+	mu  sync.Mutex
+	ids []string
+	// err is the failure of the last scan, until a caller has been told.
+	err  error
+	next time.Time
+	// running is closed when the present scan ends. It is nil between scans.
+	running chan struct{}
+}
+
+const (
+	// scanPatience is how long a caller waits for a scan, before it makes do with the last result.
+	scanPatience = time.Second
+	// The pause after a scan is scanRest times its duration, within these bounds.
+	scanRest     = 1000
+	minScanPause = 10 * time.Second
+	maxScanPause = 6 * time.Hour
+	// failedScanPause is the longest pause after a scan that has failed.
+	failedScanPause = 5 * time.Minute
+)
+
+// findOrphans returns the orphans of the last scan that still have no owner.
+func (s *SQL) findOrphans(ctx context.Context) (all []orphan, err error) {
+	if s.closed == nil { // a tool can wait for the scan
+		return s.readOrphans(ctx, "1 = 1", nil)
+	}
+	if running := s.startScan(ctx); running != nil {
+		select {
+		case <-running:
+		case <-time.After(scanPatience):
+		case <-ctx.Done():
+		}
+	}
+	s.orphans.mu.Lock()
+	ids, err := s.orphans.ids, s.orphans.err
+	s.orphans.err = nil
+	s.orphans.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	for some := range slices.Chunk(ids, purgeChunk) {
+		in, args := inList(some)
+		found, err := s.readOrphans(ctx, "i.id IN "+in, args)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, found...)
+	}
+	return all, nil
+}
+
+// startScan starts a scan if one is due, and returns the channel that its end closes. Otherwise it returns nil.
+func (s *SQL) startScan(ctx context.Context) <-chan struct{} {
+	o := &s.orphans
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.running != nil || time.Now().Before(o.next) || s.isClosed() {
+		return nil
+	}
+	o.running = make(chan struct{})
+	go func() {
+		ctx, cancel := s.whileOpen(context.WithoutCancel(ctx))
+		defer cancel()
+		began := time.Now()
+		found, err := s.readOrphans(ctx, "1 = 1", nil)
+		pause := min(max(scanRest*time.Since(began), minScanPause), maxScanPause)
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		close(o.running)
+		o.running = nil
+		o.err = err
+		if err != nil {
+			o.next = time.Now().Add(min(pause, failedScanPause))
+			return
+		}
+		o.next = time.Now().Add(pause)
+		o.ids = nil
+		for _, orphan := range found {
+			o.ids = append(o.ids, orphan.ID)
+		}
+	}()
+	return o.running
+}
+
+// claimOrphans makes this node the owner of the orphans that it can run, and returns their ids, also after an error.
+func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
+	orphans, err := s.findOrphans(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range orphans {
+		if !o.adoptable() || !s.able(ctx, o.MachineID) {
+			continue
+		}
+		err := s.claimOrphan(ctx, o.Instance)
+		if errors.Is(err, ErrTaken) || errors.Is(err, ErrExists) { // another node was faster
+			continue
+		}
+		if err != nil {
+			return ids, err
+		}
+		ids = append(ids, o.ID)
+	}
+	return ids, nil
+}
+
+func (s *SQL) claimOrphan(ctx context.Context, i *machine.Instance) error {
+	if err := s.lockAdopted(ctx); err != nil {
+		return err
+	}
+	defer s.adopted.changing.release()
+	s.adopted.add([]string{i.ID})
+	l := &changeList{s: s}
+	l.requireUnchanged(i, i.Updated)
+	l.require(instanceRunning, i.ID, true)
+	// The node that lost the owner row may still be running the saga. A new time refuses its writes.
+	l.add(fenceInstance, s.stamp(i.Updated.Add(time.Millisecond)), i.ID)
+	l.add(insertOwner, i.ID, s.cfg.Node)
+	return s.submit(ctx, l.request)
+}

@@ -1,0 +1,205 @@
+package sagalog
+
+import (
+	"slices"
+	"strings"
+)
+
+// change is the insertion, update or deletion of one row. Its args are the values of its template's columns, followed by
+// those of the template's key.
+type change struct {
+	kind changeKind
+	args []any
+}
+
+type changeKind uint8
+
+// The kinds of changes, in the order in which a transaction makes them.
+const (
+	restartInstance changeKind = iota
+	fenceInstance
+	dropOwner
+	dropOverflow
+	insertDefinition
+	insertInstance
+	insertOwner
+	insertRow
+	updateRow
+	resetRow
+	noteInstance
+	finishInstance
+	deleteOwner
+	disown
+	deleteNotice
+	insertNotice
+	changeKinds
+)
+
+// template describes the statement of a change: an INSERT if it has no key, a DELETE if it has no columns, and otherwise
+// an UPDATE.
+type template struct {
+	table   string
+	columns []string
+	key     []string
+}
+
+func templateOf(table, columns, key string) template {
+	return template{table, strings.Fields(columns), strings.Fields(key)}
+}
+
+// The tables. SQL.q replaces {p} with Config.TablePrefix.
+const (
+	instanceTable = "{p}state_machine_inst"
+	rowTable      = "{p}state_inst"
+	ownerTable    = "qiao_saga_owner"
+)
+
+var templates = [changeKinds]template{
+	restartInstance:  templateOf(instanceTable, "is_running gmt_updated status compensation_status", "id"),
+	fenceInstance:    templateOf(instanceTable, "gmt_updated", "id"),
+	dropOwner:        templateOf(ownerTable, "", "machine_inst_id"),
+	dropOverflow:     templateOf(rowTable, "", "machine_inst_id"),
+	insertDefinition: templateOf("{p}state_machine_def", "id tenant_id app_name name status gmt_create ver type content recover_strategy comment_", ""),
+	insertInstance: templateOf(instanceTable, "id machine_id tenant_id parent_id gmt_started business_key start_params is_running "+
+		"status compensation_status end_params excep gmt_updated gmt_end", ""),
+	insertOwner: templateOf(ownerTable, "machine_inst_id node", ""),
+	insertRow: templateOf(rowTable, "id machine_inst_id name type gmt_started service_name service_method service_type is_for_update "+
+		"input_params status business_key state_id_compensated_for state_id_retried_for gmt_updated gmt_end", ""),
+	updateRow:      templateOf(rowTable, "gmt_end excep status output_params gmt_updated", "id machine_inst_id"),
+	resetRow:       templateOf(rowTable, "status gmt_updated gmt_end excep output_params input_params business_key", "id machine_inst_id"),
+	noteInstance:   templateOf(instanceTable, "status compensation_status end_params excep", "id"),
+	finishInstance: templateOf(instanceTable, "gmt_end excep end_params status compensation_status is_running", "id"),
+	deleteOwner:    templateOf(ownerTable, "", "machine_inst_id"),
+	disown:         templateOf(ownerTable, "", "machine_inst_id node"),
+	deleteNotice:   templateOf(ownerTable, "", "machine_inst_id"),
+	insertNotice:   templateOf(ownerTable, "machine_inst_id node", ""),
+}
+
+func (t template) inserts() bool { return len(t.key) == 0 }
+
+// fields returns the names of a change's args.
+func (t template) fields() []string { return slices.Concat(t.columns, t.key) }
+
+// statement is SQL text with "?" for each of its args.
+type statement struct {
+	text string
+	args []any
+}
+
+// groupByKind sorts the changes of several requests by their kind.
+func groupByKind(group []request) (byKind [changeKinds][]change) {
+	for _, r := range group {
+		for _, c := range r.changes {
+			byKind[c.kind] = append(byKind[c.kind], c)
+		}
+	}
+	return byKind
+}
+
+// statementsOf returns the statements that make the changes of a group. Changes of one kind share a statement, so the
+// number of round trips hardly grows with the group.
+func (s *SQL) statementsOf(group []request) (all []statement) {
+	for _, changes := range groupByKind(group) {
+		for len(changes) > 0 {
+			n := s.rowsPerStatement(changes)
+			all = append(all, s.statementOf(changes[:n]))
+			changes = changes[n:]
+		}
+	}
+	return all
+}
+
+// maxRows bounds the rows of one statement.
+const maxRows = 64
+
+// rowsPerStatement returns how many of the changes, which have one kind, the next statement takes.
+func (s *SQL) rowsPerStatement(changes []change) int {
+	kind := changes[0].kind
+	switch {
+	case kind == dropOverflow || kind == disown: // these have no primary key
+		return 1
+	case s.dialect == sqlite && !templates[kind].inserts(): // it has no round trips to save
+		return 1
+	}
+	bytes := 0
+	for n, c := range changes[:min(len(changes), maxRows)] {
+		bytes += size(c.args)
+		if n > 0 && bytes > s.limits.packet/2 { // an UPDATE repeats the keys
+			return n
+		}
+	}
+	return min(len(changes), maxRows)
+}
+
+// statementOf returns the statement for changes of one kind.
+func (s *SQL) statementOf(changes []change) statement {
+	kind := changes[0].kind
+	t := templates[kind]
+	if t.inserts() {
+		row := "(" + repeat("?", ", ", len(t.columns)) + ")"
+		text := "INSERT INTO " + t.table + " (" + strings.Join(t.columns, ", ") + ") VALUES " + repeat(row, ", ", len(changes))
+		if kind == insertNotice {
+			text += s.ignoreDuplicate()
+		}
+		return statement{text, argsFrom(changes, 0)}
+	}
+	where := " WHERE " + repeat(equalities(t.key, " AND "), " OR ", len(changes))
+	keys := argsFrom(changes, len(t.columns))
+	// For a list of keys MySQL may prefer to scan a small table, and would then lock the rows of other nodes.
+	hint := ""
+	if s.dialect == mysql && len(changes) > 1 {
+		hint = " FORCE INDEX (PRIMARY)"
+	}
+	switch {
+	case len(t.columns) == 0 && hint != "": // only the syntax for several tables takes a hint
+		return statement{"DELETE " + t.table + " FROM " + t.table + hint + where, keys}
+	case len(t.columns) == 0:
+		return statement{"DELETE FROM " + t.table + where, keys}
+	case len(changes) == 1:
+		return statement{"UPDATE " + t.table + " SET " + equalities(t.columns, ", ") + where, changes[0].args}
+	}
+	set := assignments(t, changes)
+	return statement{"UPDATE " + t.table + hint + " SET " + set.text + where, append(set.args, keys...)}
+}
+
+// assignments returns the SET clause that gives several rows their own values, as in
+// "status = CASE WHEN id = ? THEN ? WHEN id = ? THEN ? ELSE status END".
+func assignments(t template, changes []change) statement {
+	cases := repeat("WHEN "+equalities(t.key, " AND ")+" THEN ?", " ", len(changes))
+	var clauses []string
+	var args []any
+	for n, column := range t.columns {
+		clauses = append(clauses, column+" = CASE "+cases+" ELSE "+column+" END")
+		for _, c := range changes {
+			args = append(args, c.args[len(t.columns):]...)
+			args = append(args, c.args[n])
+		}
+	}
+	return statement{strings.Join(clauses, ", "), args}
+}
+
+// argsFrom concatenates the args of the changes, without the first skip of each.
+func argsFrom(changes []change, skip int) (args []any) {
+	for _, c := range changes {
+		args = append(args, c.args[skip:]...)
+	}
+	return args
+}
+
+// equalities returns "a = ?" for each column, joined by the separator.
+func equalities(columns []string, separator string) string {
+	return strings.Join(columns, " = ?"+separator) + " = ?"
+}
+
+// repeat joins n copies of a text.
+func repeat(text, separator string, n int) string {
+	return strings.TrimSuffix(strings.Repeat(text+separator, n), separator)
+}
+
+// ignoreDuplicate is the clause that makes an INSERT into one of Qiao's two tables skip a row that exists.
+func (s *SQL) ignoreDuplicate() string {
+	if s.dialect == mysql {
+		return " ON DUPLICATE KEY UPDATE node = node"
+	}
+	return " ON CONFLICT DO NOTHING"
+}
