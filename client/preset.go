@@ -11,8 +11,8 @@ import (
 // Safeguard is a safe default of a preset, or several of them joined with |. See Config.Preset.
 type Safeguard = preset.Safeguard
 
-// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator and KeptUndoRecords, and
-// preset 2 has all but LockedReads.
+// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords and SettledSagas,
+// and preset 2 has all but LockedReads.
 const (
 	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
 	CheckedCommits = preset.CheckedCommits
@@ -57,6 +57,10 @@ const (
 	// KeptUndoRecords keeps an undo record that phase two has not deleted for 90 days longer than the coordinator's
 	// undo.save-days. It may be needed to undo a transaction that the coordinator's store has lost.
 	KeptUndoRecords = preset.KeptUndoRecords
+	// SettledSagas applies to saga engines that have this client as their coordinator. When a saga succeeds, they undo its
+	// steps whose outcome is unknown, and retry that until it succeeds. They also refuse a wait that is not shorter than its
+	// saga's time-out. An engine without a coordinator selects the same with saga.Config.Preset.
+	SettledSagas = preset.SettledSagas
 )
 
 // withPreset resolves Preset and Without, and applies what the transaction manager has settings for.

@@ -29,6 +29,9 @@ func (s Sagas) Identity() (application, group string) {
 	return cfg.ApplicationID, cfg.Group
 }
 
+// Safeguards returns those of the client's preset, which an engine applies unless it has a preset of its own.
+func (s Sagas) Safeguards() Safeguard { return s.transactions.Safeguards() }
+
 // Begin starts the global transaction of a saga and returns its XID. It is safe to retry: an orphaned transaction
 // times out.
 //

@@ -69,12 +69,32 @@ type ChangedError = code.ChangedError
 // can be retried safely.
 type SignalOptions = code.SignalOptions
 
+// RetryPolicy says how [StepWithRetry] repeats a call: at most MaxAttempts times (default 5), with a delay that begins at
+// FirstDelay (1 s) and doubles up to MaxDelay (1 min). See [code.RetryPolicy].
+type RetryPolicy = code.RetryPolicy
+
+// Case is one of the signals that [AwaitAny] waits for. [On] makes it.
+type Case = code.Case
+
+// UnreadSignal is a signal that no saga has received. It has the id of its Saga, the saga's BusinessKey, its own Name, its
+// Payload as JSON, and the time when it was Sent.
+type UnreadSignal = sagalog.Signal
+
+// Filter selects the sagas of [Engine.List] by State, BusinessKey and Name, or those with a step InDoubt or with
+// UnreadSignals. The states are constants of package sagalog. See [sagalog.Filter].
+type Filter = sagalog.Filter
+
+// Summary describes a saga in a list: its ID, Name, BusinessKey and State, and anything that needs attention. See
+// [sagalog.Summary].
+type Summary = sagalog.Summary
+
 // Errors of an Engine. Match them with errors.Is; those of saga/sagalog and
 // saga/machine come through as well.
 var (
-	// ErrRunning: the instance is running, here or in another process.
+	// ErrRunning: the saga is running, here or in another process, so the call has changed nothing. [Engine.Compensate]
+	// describes one exception.
 	ErrRunning = driver.ErrRunning
-	// ErrUndoRequested comes with ErrRunning from Compensate: the request is stored, and the saga will be undone.
+	// ErrUndoRequested: Compensate has stopped waiting, but its request is stored, and the saga will be undone.
 	ErrUndoRequested = sagalog.ErrUndoRequested
 	// ErrClosed: the engine is closing. Its unfinished sagas continue when an engine recovers them.
 	ErrClosed = driver.ErrClosed

@@ -57,7 +57,7 @@ func (e *Engine) canRun(ctx context.Context, id string) bool {
 	return err == nil
 }
 
-// engines implements driver.Engines.
+// engines implements driver.Engines and driver.FollowUps.
 type engines struct{ e *Engine }
 
 func (n engines) CanRun(ctx context.Context, definition string) bool {
@@ -65,6 +65,23 @@ func (n engines) CanRun(ctx context.Context, definition string) bool {
 }
 
 func (n engines) Wake(id string) bool { return n.e.code.Wake(id) }
+
+func (n engines) RetryUndo(ctx context.Context, log *machine.Log) error {
+	seen := log.Instance
+	d, err := n.e.driver.DefinitionOf(ctx, seen)
+	if err != nil {
+		return err
+	}
+	if seen.Compensation == "" {
+		return n.e.code.RetryInDoubt(ctx, seen)
+	}
+	_, err = n.e.undoHere(ctx, seen.ID, d, nil, func(i *machine.Instance) bool { return i.Updated.Equal(seen.Updated) })
+	return err
+}
+
+func (n engines) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
+	n.e.code.CheckSignals(ctx, i, notice)
+}
 
 func (n engines) Undo(ctx context.Context, request machine.Notice) error {
 	_, d, err := n.e.driver.Load(ctx, request.Instance)
@@ -80,7 +97,11 @@ func (n engines) Undo(ctx context.Context, request machine.Notice) error {
 // Close returns within a second of the end of ctx, even if a step ignores its context.
 // Unfinished sagas with no call in flight are released to other nodes, so close the
 // engine before its store.
-func (e *Engine) Close(ctx context.Context) error { return e.driver.Close(ctx) }
+func (e *Engine) Close(ctx context.Context) error {
+	err := e.driver.Close(ctx)
+	e.code.ReportUnread(ctx)
+	return err
+}
 
 // Define parses a state machine and stores it. A saga keeps the definition that it began with. An invalid text yields a
 // *statelang.Error that lists every mistake.
@@ -132,8 +153,18 @@ func (e *Engine) StartAsync(ctx context.Context, name string, params map[string]
 
 // Signal sends a signal to a saga in code, in this process or another, for a present or later [Await]. When it returns,
 // the signal is in the log; it is delivered once. The payload is encoded as JSON.
+//
+// The error is [ErrEnded] if the saga has ended or is being undone. A saga can also end after it has accepted a signal
+// and before it waits for it. [Flow.OnUnreadSignal] then gets the signal; without that the engine logs a warning, and
+// [Engine.List] shows it.
 func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
 	return e.code.Signal(ctx, id, name, payload, o)
+}
+
+// SignalByKey is [Engine.Signal] for the saga with a business key. If that saga has not started yet, the signal waits in
+// the log for it. So a wrong key is no error: [Engine.EarlySignals] lists the signals that are still waiting.
+func (e *Engine) SignalByKey(ctx context.Context, businessKey, name string, payload any, o SignalOptions) error {
+	return e.code.SignalByKey(ctx, businessKey, name, payload, o)
 }
 
 // Get returns a saga as the log has it.
@@ -168,6 +199,20 @@ func (e *Engine) Wait(ctx context.Context, id string) (*Saga, error) {
 		return nil, e.driver.Explain(id, fmt.Errorf("saga %s: %w, in another process or in one that was stopped", id, ErrRunning))
 	}
 	return s, err
+}
+
+// awaitEnd is Wait for a saga that any process may run, and that may move between them.
+func (e *Engine) awaitEnd(ctx context.Context, id string) (*Saga, error) {
+	_ = e.driver.Ended(ctx, id) // if it has stopped here without an end, it continues elsewhere
+	for {
+		s, err := e.Get(ctx, id)
+		if err != nil || !s.Running {
+			return s, err
+		}
+		if err := e.driver.AwaitEnd(ctx, id); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // Forward continues a saga that has not succeeded: the state that failed runs again. params replace variables. A saga

@@ -16,17 +16,21 @@ import (
 const undoWait = 10 * time.Second
 
 // Compensate undoes what a saga did, the last state first, also after it has succeeded. params replace variables. A saga
-// that was undone is returned as it is. Check its Compensation: a failed one is no error, and is retried only with
-// a coordinator.
+// that was undone is returned as it is.
+//
+// Check the result's Compensation, because a failed compensation is no error. It is retried later if the engine has a
+// coordinator or preset 2. Before you repair it in another way, call [Engine.StopRetries].
 //
 // Without params it also stops a saga that is running, in any process. If that process has not undone it after ten
-// seconds, the error wraps ErrRunning and [ErrUndoRequested]: the saga starts no further step, and will be undone.
+// seconds, or ctx ends first, the error wraps [ErrUndoRequested]: the saga starts no further step, and will be undone.
+// [ErrRunning] means the opposite: this call has undone nothing, and will not. There is one exception, for programs of
+// release 0.5.0: without preset 2 or Config.CompensateOnce, the error after the ten seconds wraps both.
 func (e *Engine) Compensate(ctx context.Context, id string, params map[string]any) (*Saga, error) {
 	log, d, err := e.driver.Load(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	if len(params) > 0 {
+	if len(params) > 0 || e.driver.CompensateOnce {
 		return e.undoHere(ctx, id, d, params, driver.Always)
 	}
 	s, err := e.undo(ctx, log, d, machine.UndoRequested)
@@ -41,14 +45,47 @@ func (e *Engine) Compensate(ctx context.Context, id string, params map[string]an
 		if err == nil && (s.Running || s.Compensation == "") { // it has ended before its run met the request
 			s, err = e.carryOut(ctx, id, d, machine.UndoRequested)
 		}
-		if !errors.Is(err, ErrRunning) && !errors.Is(err, sagalog.ErrTaken) {
+		if isLogged(s, err) {
 			return s, err
 		}
+		if !errors.Is(err, ErrRunning) && !errors.Is(err, sagalog.ErrTaken) {
+			return nil, errors.Join(undoPending{requested}, err)
+		}
 	}
-	return nil, errors.Join(requested, context.Cause(ctx))
+	if ctx.Err() == nil && !e.driver.SettlesSagas() { // release 0.5.0 documents both errors for this case
+		return nil, requested
+	}
+	return nil, errors.Join(undoPending{requested}, context.Cause(ctx))
 }
 
-// undo undoes a saga, or leaves that to its run: then the error wraps ErrRunning and ErrUndoRequested.
+// undoPending is the error of Compensate for a request that is stored. It hides the ErrRunning in the error that it holds,
+// because callers take that to mean that the saga will not be undone.
+type undoPending struct{ error }
+
+func (e undoPending) Is(target error) bool { return target != ErrRunning && errors.Is(e.error, target) }
+
+func (e undoPending) As(target any) bool { return errors.As(e.error, target) }
+
+// StopRetries stops the engines from retrying a saga's failed compensation, for example before you refund by hand. It
+// waits for an attempt that is in progress, and reports whether any retries were scheduled. [Engine.List] shows such
+// sagas as Retrying. A later Compensate that fails starts the retries again.
+//
+// While the saga is an open global transaction, the coordinator retries instead. The error then wraps
+// sagalog.ErrCoordinatorRetries.
+func (e *Engine) StopRetries(ctx context.Context, id string) (stopped bool, err error) {
+	store, ok := e.driver.Store.(sagalog.RetryStopper)
+	if ok {
+		return store.StopRetries(ctx, id)
+	}
+	if _, retries := e.driver.Store.(sagalog.NoticeBoard); retries {
+		return false, fmt.Errorf("saga: a %T cannot stop retries; it must implement sagalog.RetryStopper", e.driver.Store)
+	}
+	_, err = e.driver.Instance(ctx, id)
+	return false, err
+}
+
+// undo undoes a saga, or leaves that to its run. The error then wraps ErrUndoRequested, and also ErrRunning, which tells a
+// coordinator that nothing has failed.
 func (e *Engine) undo(ctx context.Context, log *machine.Log, d sagalog.Definition, kind machine.NoticeKind) (*Saga, error) {
 	const attempts, pause = 20, 50 * time.Millisecond
 	for attempt := 1; ; attempt++ {

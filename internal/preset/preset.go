@@ -29,6 +29,7 @@ const (
 	TestedReceipts
 	OneCoordinator
 	KeptUndoRecords
+	SettledSagas
 )
 
 // presets has the safeguards of each number. A released one never changes: append a new one instead.
@@ -36,7 +37,7 @@ var presets = [...]Safeguard{
 	0,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers | SuccessfulCalls,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | CommittedReads | DecidedAnswers | SuccessfulCalls |
-		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords,
+		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords | SettledSagas,
 }
 
 // Numbered returns the safeguards of a preset. Number 0 has none.

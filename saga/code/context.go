@@ -43,9 +43,13 @@ type command struct {
 	do func(ctx context.Context) completion
 	// undo takes the call back, or is nil.
 	undo func(ctx context.Context) error
-	// due is when a timer or a wait ends; signal is what a wait is for.
-	due    time.Time
-	signal string
+	// due is when a timer or a wait ends.
+	due time.Time
+	// awaited are the signals that can end a wait. signal is the name of the one that did, or of the only one.
+	awaited []Case
+	signal  string
+	// retry is nil for a step that is not retried.
+	retry *retryState
 	// value is the immediate result of a command that does not wait.
 	value    string
 	launched bool
@@ -61,6 +65,8 @@ type completion struct {
 	status  machine.Status
 	// signal is the row of the one that was delivered.
 	signal *machine.Row
+	// permanent means that the step's error forbids a retry.
+	permanent bool
 	// fatal is an error of the engine, not of the step: the run stops where it is.
 	fatal error
 }
@@ -75,10 +81,17 @@ func (c *Context) do(cmd *command) *machine.Row {
 
 func (c *Context) place(kind history.Kind, name string) history.Place {
 	c.s.checkCurrent()
-	if name == "" || len(name) > 100 {
-		panic(fmt.Sprintf("saga: the name %q: want 1 to 100 bytes", name))
-	}
+	checkName(name)
 	return history.Place{Path: history.ShortPath(c.s.next()), Kind: kind, Name: name}
+}
+
+// maxName bounds the name of a step or a signal, in bytes.
+const maxName = 100
+
+func checkName(name string) {
+	if name == "" || len(name) > maxName {
+		panic(fmt.Sprintf("saga: the name %q: want 1 to %d bytes", name, maxName))
+	}
 }
 
 // value reads the result of a row.
@@ -145,25 +158,36 @@ func Halt(err error) error {
 
 // Step is saga.Step.
 func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
-	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T]()}
+	return step(c, name, nil, do, undo)
+}
+
+func step[T any](c *Context, name string, retry *retryState, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
+	cmd := &command{place: c.place(history.Step, name), result: reflect.TypeFor[T](), retry: retry}
 	run := c.s.run
 	cmd.do = func(ctx context.Context) completion {
 		if undo != nil {
 			ctx = run.Compensated(ctx)
 		}
 		var text string
-		err := run.Guard(ctx, driver.CallOf(run.inst.ID, name, cmd.row.ID, false), "step "+name, func(ctx context.Context) error {
+		call := driver.CallOf(run.inst.ID, name, cmd.row.ID, false)
+		if retry != nil {
+			call.Attempt += retry.failed
+		}
+		unencodable := false
+		err := run.Guard(ctx, call, "step "+name, func(ctx context.Context) error {
 			v, err := do(ctx)
-			if err == nil {
-				text, err = JSON(v)
+			if err != nil {
+				return err
 			}
+			text, err = JSON(v)
+			unencodable = err != nil
 			return err
 		})
 		if err == nil {
 			return completion{value: text, status: machine.Succeeded}
 		}
 		f := run.FailureOf(err)
-		end := completion{failure: f, status: machine.Unknown}
+		end := completion{failure: f, status: machine.Unknown, permanent: unencodable || errors.As(err, new(permanent))}
 		if !cmd.repeats && (errors.As(err, new(notDone)) || driver.SaysNotSent(err)) {
 			end.status = machine.Failed
 		}
@@ -194,23 +218,6 @@ func (c *Context) Until(t time.Time) {
 	cmd := &command{place: c.place(history.Timer, "sleep"), due: t}
 	cmd.input = map[string]any{"until": t.UTC().Format(time.RFC3339Nano)}
 	c.do(cmd)
-}
-
-// Await is saga.Await.
-func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
-	cmd := &command{place: c.place(history.Wait, name), signal: name, result: reflect.TypeFor[T]()}
-	input := map[string]any{keyFields: fieldsOf(cmd.result)}
-	cmd.input = input
-	if timeout != 0 {
-		cmd.due = c.s.run.now.Add(timeout)
-		input["until"] = cmd.due.UTC().Format(time.RFC3339Nano)
-	}
-	r := c.do(cmd)
-	if r.Status != machine.Succeeded {
-		var none T
-		return none, fmt.Errorf("%s: %w within %v", name, ErrNoSignal, timeout)
-	}
-	return value[T](c, r)
 }
 
 // Call runs the saga of a key as a nested one and returns its result.

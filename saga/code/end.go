@@ -20,9 +20,7 @@ func (r *run) returned(ctx context.Context, err error) error {
 	case r.undoing:
 		return r.undo(ctx, nil)
 	case err == nil:
-		i.Status, i.Failure = machine.Succeeded, nil
-		i.EndParams = map[string]any{codeOut: r.out}
-		return r.finishUnlessUndone(ctx)
+		return r.succeed(ctx)
 	}
 	i.Failure = r.FailureOf(err)
 	var step *StepError
@@ -31,7 +29,7 @@ func (r *run) returned(ctx context.Context, err error) error {
 	}
 	if errors.As(err, new(halt)) {
 		i.Status = machine.Unknown
-		return r.finishUnlessUndone(ctx)
+		return r.finishUnlessUndone(ctx, r.endBatch())
 	}
 	return r.fail(ctx)
 }
@@ -39,13 +37,16 @@ func (r *run) returned(ctx context.Context, err error) error {
 // interrupted undoes an instance whose function has not returned.
 func (r *run) interrupted(ctx context.Context) error {
 	r.unwind()
+	if err := r.flush(ctx); err != nil {
+		return err
+	}
 	for r.calls > 0 { // each tells how it ended: that is what is undone
 		end := <-r.results
 		r.calls--
 		if ctx.Err() != nil {
 			return driver.ErrClosed
 		}
-		if err := r.record(ctx, end); err != nil {
+		if err := cmp.Or(r.record(ctx, end), r.flush(ctx)); err != nil {
 			return err
 		}
 	}
@@ -61,7 +62,7 @@ func (r *run) fail(ctx context.Context) error {
 	i.Status = machine.Failed
 	todo, err := r.toUndo()
 	if err != nil {
-		return err
+		return cmp.Or(r.flush(ctx), err)
 	}
 	if len(todo) == 0 {
 		return r.finish(ctx)
@@ -118,6 +119,8 @@ func (r *run) undo(ctx context.Context, note *machine.Instance) error {
 func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instance) (*machine.Row, error) {
 	switch last := r.h.Undo(cmd.row); {
 	case last == nil:
+	case !last.Finished() && note != nil: // the undo of a step in doubt had begun, and now the whole saga is undone
+		return last, r.write(ctx, &machine.Batch{Note: note})
 	case !last.Finished():
 		return last, nil
 	case r.h.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
@@ -141,6 +144,9 @@ func reopen(row *machine.Row) {
 	row.Ended = time.Time{}
 	row.Output = nil
 	row.Failure = nil
+	if history.Kind(row.Type) == history.Step {
+		row.Input = nil // the count of its attempts
+	}
 }
 
 // fatal wraps an error of the engine, not of the undo: the run stops where it is.
@@ -173,13 +179,28 @@ func (r *run) endUndo(ctx context.Context, cmd *command, row *machine.Row) (fail
 }
 
 // finish writes the instance's end.
-func (r *run) finish(ctx context.Context) error { return r.write(ctx, r.endBatch()) }
+func (r *run) finish(ctx context.Context) error { return r.writeEnd(ctx, r.endBatch()) }
+
+// writeEnd writes the batch of an end. Unless the saga has only halted, its unread signals are looked for afterwards.
+func (r *run) writeEnd(ctx context.Context, b *machine.Batch) error {
+	if !refusesSignals(r.inst) || r.endedBefore {
+		return r.write(ctx, b)
+	}
+	notice := machine.EndNotice(machine.CheckSignals, r.inst)
+	if r.program.OnUnreadSignal != nil { // which must be called even after a crash
+		r.PostWith(b, notice)
+	}
+	if err := r.write(ctx, b); err != nil {
+		return err
+	}
+	r.e.queueSignalCheck(r.inst, r.program, notice)
+	return nil
+}
 
 // finishUnlessUndone writes an end that leaves the steps standing. If the saga is to be undone, it does that instead.
-func (r *run) finishUnlessUndone(ctx context.Context) error {
-	b := r.endBatch()
+func (r *run) finishUnlessUndone(ctx context.Context, b *machine.Batch) error {
 	r.UnlessUndoRequested(b)
-	if err := r.write(ctx, b); !errors.Is(err, sagalog.ErrUndoRequested) {
+	if err := r.writeEnd(ctx, b); !errors.Is(err, sagalog.ErrUndoRequested) {
 		return err
 	}
 	r.inst.Live = true
@@ -313,5 +334,6 @@ func (r *run) inner(p *Program, i *machine.Instance, rows []*machine.Row) *run {
 	inner.Root = r.Root
 	inner.undoRequested = r.undoNested
 	inner.deadline = r.deadline
+	inner.timeout = r.timeout
 	return inner
 }

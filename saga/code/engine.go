@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/saga/driver"
@@ -27,11 +28,15 @@ type Engine struct {
 	waiting map[string]listener
 	// watching starts the poller for signals from other processes.
 	watching sync.Once
+	// ended are the sagas whose unread signals have yet to be looked for, by their ids.
+	ended map[string]signalCheck
+	// warnedWaits has the waits that were reported as too long, by program and name.
+	warnedWaits sync.Map
 }
 
 // New returns an Engine.
 func New(d *driver.Driver) *Engine {
-	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}}
+	return &Engine{Driver: d, programs: map[string]*Program{}, waiting: map[string]listener{}, ended: map[string]signalCheck{}}
 }
 
 // Program is a function in one version.
@@ -43,7 +48,9 @@ type Program struct {
 	Input reflect.Type
 	// Run takes a pointer to an Input and returns JSON. It is nil if this process does not have the function.
 	Run func(c *Context, in any) (string, error)
-	id  string
+	// OnUnreadSignal is that of saga.Flow.
+	OnUnreadSignal func(ctx context.Context, s sagalog.Signal) error
+	id             string
 }
 
 // Key is the name with the version.
@@ -72,7 +79,10 @@ func (e *Engine) Register(ctx context.Context, p *Program) error {
 		return fmt.Errorf("saga: register %s: %w", p.Key(), err)
 	}
 	p.id = d.ID
-	e.watching.Do(func() { e.watchSignals(ctx) })
+	e.watching.Do(func() {
+		e.watchSignals(ctx)
+		e.watchEnded(ctx)
+	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.programs[p.Key()] != nil {
@@ -150,6 +160,9 @@ func (e *Engine) Start(ctx context.Context, key, in string, o driver.StartOption
 	}
 	inst := e.newInstance(p, id, in)
 	inst.BusinessKey = o.BusinessKey
+	if utf8.RuneCountInString(o.BusinessKey) > history.KeyColumn {
+		inst.StartParams[history.FullKey] = o.BusinessKey
+	}
 	r := e.newRun(p, inst, nil)
 	r.first = true
 	starting, started := driver.WhileStarting(life, ctx)

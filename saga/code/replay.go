@@ -30,9 +30,11 @@ func (r *run) dryRun(ctx context.Context) error {
 		return err
 	}
 	for _, cmd := range r.open {
-		if s := history.NextSignal(r.h.Rows(), cmd.signal); s != nil && !r.undoing {
-			if err := r.checkPending(cmd, s); err != nil {
-				return err
+		for _, awaited := range cmd.awaited {
+			if s := history.NextSignal(r.h.Rows(), awaited.name); s != nil && !r.undoing {
+				if err := r.checkPending(cmd, s); err != nil {
+					return err
+				}
 			}
 		}
 	}

@@ -1,10 +1,12 @@
 package code
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +27,12 @@ type run struct {
 	h       *history.History
 	// deadline is when the saga times out.
 	deadline time.Time
+	// timeout is the time-out of the outermost saga.
+	timeout time.Duration
+	// held is the last result, if it has yet to be written.
+	held *heldResult
+	// endedBefore: an earlier run has ended with a failed compensation.
+	endedBefore bool
 	// replayed is closed when the replay has reached the end of the log.
 	replayed     chan struct{}
 	markReplayed func()
@@ -74,6 +82,8 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		replayed: make(chan struct{}), yielded: make(chan struct{}), versions: map[string]int{}, undoNested: make(chan struct{}),
 		open: map[string]*command{}, all: map[string]*command{}, results: make(chan completion), undoing: i.Compensation != "",
 		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
+	r.timeout = p.Timeout
+	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool { return row.IsCompensation() && row.Status == machine.Failed })
 	r.markReplayed = sync.OnceFunc(func() { close(r.replayed) })
 	at, _ := i.StartParams[codeTime].(int64)
 	r.now = time.UnixMilli(at).UTC()
@@ -106,7 +116,7 @@ func (r *run) run(ctx context.Context) error {
 		return r.interrupted(ctx)
 	}
 	if err != nil {
-		return err
+		return cmp.Or(r.flush(ctx), err)
 	}
 	r.markReplayed()
 	return r.returned(ctx, main.err)
@@ -197,7 +207,11 @@ func (r *run) begin(ctx context.Context) error {
 			if until := untilOf(row); !until.IsZero() { // the log knows
 				cmd.due = until
 			}
+			cmd.retry.restore(row)
 			continue
+		}
+		if err := r.checkDeadline(cmd); err != nil {
+			return r.abortStep(err, cmd)
 		}
 		cmd.row = &machine.Row{InstanceID: r.inst.ID, Name: cmd.place.Name, Type: string(cmd.place.Kind), ServiceName: r.program.Key(),
 			ServiceMethod: cmd.place.Path, Started: time.Now().UTC().Truncate(time.Millisecond), Input: cmd.input, Status: machine.Running}
@@ -287,22 +301,6 @@ func untilOf(row *machine.Row) time.Time {
 	return t
 }
 
-// write makes a batch durable and tells the coordinator.
-func (r *run) write(ctx context.Context, b *machine.Batch) error {
-	if b.Note == nil && b.Finish == nil { // one that has lost the instance begins nothing
-		b.Guard = r.inst
-	}
-	return r.Write(ctx, b, r.program.Timeout, func(row *machine.Row) *machine.Row {
-		if kind := history.Kind(row.Type); kind != history.Step && kind != history.Child {
-			return nil
-		}
-		if row.IsCompensation() {
-			return r.undone
-		}
-		return row
-	})
-}
-
 // nextResults returns the rows that end next: from the log during a replay, and afterwards by making the calls and
 // waiting.
 func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
@@ -328,16 +326,7 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 	if r.dry {
 		return nil, errEndOfLog
 	}
-	for _, cmd := range r.open {
-		if !cmd.launched && cmd.do != nil {
-			if cmd.place.Kind == history.Child { // which hears of it by itself
-				r.launch(ctx, cmd)
-			} else {
-				r.launch(calls, cmd)
-			}
-		}
-	}
-	end, err := r.await(ctx)
+	end, err := r.nextCompletion(ctx, calls)
 	if err != nil {
 		return nil, err
 	}
@@ -345,6 +334,36 @@ func (r *run) nextResults(ctx, calls context.Context) ([]*machine.Row, error) {
 		return nil, err
 	}
 	return []*machine.Row{end.command.row}, nil
+}
+
+// nextCompletion makes the calls that are due, and waits until a command has ended for good.
+func (r *run) nextCompletion(ctx, calls context.Context) (completion, error) {
+	if err := r.flush(ctx); err != nil { // the function has issued no command whose batch could carry the result
+		return completion{}, err
+	}
+	for {
+		for _, cmd := range r.open {
+			switch {
+			case cmd.launched || cmd.do == nil || cmd.retry.backsOff():
+			case cmd.place.Kind == history.Child: // which hears of an undo by itself
+				r.launch(ctx, cmd)
+			default:
+				r.launch(calls, cmd)
+			}
+		}
+		end, err := r.await(ctx)
+		switch {
+		case err != nil:
+			return end, err
+		case end.command == nil: // a retry is due
+		case !end.command.retry.allows(end):
+			return end, nil
+		default:
+			if err := r.scheduleRetry(ctx, end); err != nil {
+				return end, err
+			}
+		}
+	}
 }
 
 // launch makes a call in a goroutine of its own.
@@ -359,7 +378,7 @@ func (r *run) launch(ctx context.Context, cmd *command) {
 	})
 }
 
-// record makes the end of a command durable.
+// record adds the end of a command to the history. It is written with the next batch.
 func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal
@@ -376,23 +395,31 @@ func (r *run) record(ctx context.Context, end completion) error {
 		row.Status, row.Failure = machine.Unknown, r.FailureOf(err)
 		r.h.End(row, time.Now(), "")
 	}
+	if len(cmd.awaited) > 1 && end.signal != nil {
+		row.Output.(map[string]any)[keySignal] = end.signal.Name
+	}
 	r.noteReading(cmd)
-	b := &machine.Batch{Done: []*machine.Row{row}}
+	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {
 		s.Status, s.Ended = machine.Succeeded, row.Ended
-		b.Done = append(b.Done, s)
+		rows = append(rows, s)
 	}
-	err := r.write(ctx, b)
-	if err == nil && cmd.repeats && cmd.do != nil && row.Status == machine.Succeeded && !r.ReportSuccess {
-		r.ReportCorrected(ctx, row)
+	if !cmd.repeats || cmd.do == nil || row.Status != machine.Succeeded || r.ReportSuccess {
+		return r.hold(ctx, rows)
 	}
-	return err
+	// An earlier run may have reported the step's branch as failed.
+	if err := r.write(ctx, &machine.Batch{Done: rows}); err != nil {
+		return err
+	}
+	r.ReportCorrected(ctx, row)
+	return nil
 }
 
-// await waits until a command ends, or something else puts an end to waiting.
+// await waits until a call, timer or wait ends. It returns no command if the back-off of a step has passed first.
 func (r *run) await(ctx context.Context) (completion, error) {
 	limit := time.NewTimer(time.Until(r.deadline))
 	defer limit.Stop()
+	retryDue := r.nextRetry()
 	news := r.listen()
 	defer r.unlisten(news)
 	for {
@@ -412,6 +439,8 @@ func (r *run) await(ctx context.Context) (completion, error) {
 			}
 		case <-time.After(wait):
 		case <-news:
+		case <-retryDue:
+			return completion{}, nil
 		case <-limit.C:
 			r.inst.Failure = &machine.Failure{Class: "Timeout", Message: fmt.Sprintf("it has taken longer than %v", r.program.Timeout)}
 			err = errUndo

@@ -37,23 +37,39 @@ func (e *Engine) Signal(ctx context.Context, id, name string, payload any, o Sig
 }
 
 func (e *Engine) signal(ctx context.Context, id, name string, payload any, o SignalOptions) error {
-	if name == "" || len(name) > 100 {
-		return errors.New("want a name of 1 to 100 bytes")
-	}
-	text, err := JSON(payload)
+	row, err := newSignal(name, payload, o)
 	if err != nil {
 		return err
-	}
-	now := time.Now()
-	rowID := sagalog.NewID(now)
-	if o.Key != "" {
-		sum := sha256.Sum256([]byte(name + "\x00" + o.Key))
-		rowID = "signal-" + hex.EncodeToString(sum[:16])
 	}
 	i, err := e.Instance(ctx, id)
 	if err != nil {
 		return err
 	}
+	return e.send(ctx, i, row, o)
+}
+
+// newSignal returns the row of a signal, without its instance.
+func newSignal(name string, payload any, o SignalOptions) (*machine.Row, error) {
+	if name == "" || len(name) > 100 {
+		return nil, errors.New("want a name of 1 to 100 bytes")
+	}
+	text, err := JSON(payload)
+	if err != nil {
+		return nil, err
+	}
+	now := time.Now()
+	id := sagalog.NewID(now)
+	if o.Key != "" {
+		sum := sha256.Sum256([]byte(name + "\x00" + o.Key))
+		id = "signal-" + hex.EncodeToString(sum[:16])
+	}
+	return &machine.Row{ID: id, Name: name, Type: string(history.Signal),
+		ServiceMethod: typeID(reflect.TypeOf(payload)), ServiceType: sentPrefix + strconv.FormatInt(now.UnixMilli(), 10),
+		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}, nil
+}
+
+// send stores a signal for a saga that has started.
+func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row, o SignalOptions) error {
 	d, err := e.DefinitionOf(ctx, i)
 	switch {
 	case err != nil:
@@ -63,24 +79,41 @@ func (e *Engine) signal(ctx context.Context, id, name string, payload any, o Sig
 	case refusesSignals(i) && o.Key == "":
 		return ErrEnded
 	case refusesSignals(i):
-		return e.undelivered(ctx, id, rowID)
+		return e.undelivered(ctx, i.ID, row.ID)
 	}
+	row.InstanceID = i.ID
+	row.ServiceName = d.Name
+	if err := e.storeSignal(ctx, row, e.SignalNotice(i.ID), o); err != nil {
+		return err
+	}
+	return e.checkStillOpen(ctx, i.ID, row)
+}
+
+// storeSignal writes the row of a signal. One with the same key may be there already.
+func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []machine.Notice, o SignalOptions) error {
 	delivered := &machine.Row{}
-	history.New(nil).End(delivered, now, text)
+	history.New(nil).End(delivered, row.Started, row.Input.(string))
 	if err := e.Log().Takes(delivered.Output); err != nil {
 		return err
 	}
-	row := &machine.Row{ID: rowID, InstanceID: id, Name: name, Type: string(history.Signal), ServiceName: d.Name,
-		ServiceMethod: typeID(reflect.TypeOf(payload)), ServiceType: sentPrefix + strconv.FormatInt(now.UnixMilli(), 10),
-		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}
-	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Post: e.SignalNotice(id)})
-	if err != nil && (o.Key == "" || !errors.Is(err, sagalog.ErrExists)) {
-		return err
+	err := e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Post: notices})
+	if o.Key != "" && errors.Is(err, sagalog.ErrExists) {
+		return nil
 	}
-	// The saga may have ended before the write. If that cannot be read, the signal counts as sent: a repetition would
-	// be a second one.
-	if i, err = e.Instance(ctx, id); err == nil && refusesSignals(i) {
-		return e.undelivered(ctx, id, rowID)
+	return err
+}
+
+// checkStillOpen returns ErrEnded if the saga has ended without a signal that was just stored. If the saga is still open,
+// it will either receive the signal or find it unread after its end.
+func (e *Engine) checkStillOpen(ctx context.Context, id string, row *machine.Row) error {
+	i, err := e.Instance(ctx, id)
+	if err != nil { // the signal counts as sent, because a repetition without a key would be a second one
+		e.Logger.Warn("saga: a signal is stored, but whether its saga is still running is unknown; "+
+			"`qiao saga list --unread-signals` shows it if it came too late", "saga", id, "signal", row.Name, "error", err)
+		return nil
+	}
+	if refusesSignals(i) {
+		return e.undelivered(ctx, id, row.ID)
 	}
 	return nil
 }

@@ -131,6 +131,9 @@ func (r *run) checkValue(at history.Place, text string, t reflect.Type, params a
 // checkLogged checks the result of a command that ended in an earlier run.
 func (r *run) checkLogged(cmd *command) error {
 	row := cmd.row
+	if name, ok := entry[string](row.Output, keySignal); ok && !cmd.choose(name) {
+		return r.changedAt(cmd.place, "%v has received the signal %q, which it does not wait for now", cmd.place, name)
+	}
 	if before, _ := entry[bool](row.Output, keyUnreadable); before || cmd.result == nil || row.Status != machine.Succeeded {
 		return nil
 	}
@@ -152,6 +155,7 @@ func (r *run) checkLogged(cmd *command) error {
 
 // checkPending checks a signal that is about to be delivered. One of a wrong type is an error of Await instead.
 func (r *run) checkPending(cmd *command, signal *machine.Row) error {
+	cmd.choose(signal.Name)
 	text, _ := signal.Input.(string)
 	d, err := r.e.diff(r.inst.ID, text, cmd.result)
 	sameType := signal.ServiceMethod != "" && signal.ServiceMethod == typeID(cmd.result) // perhaps of another build
@@ -172,7 +176,7 @@ func (r *run) checkFields(cmd *command, d exactjson.Difference) error {
 	}
 	fields, known := entry[string](cmd.row.Output, keyFields)
 	if !known {
-		fields, known = entry[string](cmd.row.Input, keyFields)
+		fields, known = entry[string](cmd.row.Input, cmd.fieldsKey(cmd.signal))
 	}
 	changed := r.misread(cmd.place, cmd.result, d)
 	before := strings.Split(fields, ",")

@@ -25,18 +25,19 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 		}
 	}
 	expired := first != nil && !first.due.After(now)
+	var s *machine.Row
 	for _, cmd := range r.open {
-		queue := r.inbox[cmd.signal]
-		if len(queue) == 0 || expired && cameAfter(queue[0], first) {
+		next := r.nextSignal(cmd)
+		if next == nil || expired && cameAfter(next, first) {
 			continue
 		}
 		if receiver == nil || history.Begun(cmd.row) < history.Begun(receiver.row) {
 			receiver = cmd
+			s = next
 		}
 	}
 	switch {
 	case receiver != nil:
-		s := r.inbox[receiver.signal][0]
 		r.inbox[s.Name] = r.inbox[s.Name][1:]
 		text, _ := s.Input.(string)
 		return completion{command: receiver, value: text, status: machine.Succeeded, signal: s}, 0, r.checkPending(receiver, s)
@@ -46,10 +47,20 @@ func (r *run) pollWaits(ctx context.Context) (end completion, wait time.Duration
 		return end, min(time.Until(first.due), maxWait), nil
 	}
 	end = completion{command: first, value: "null", status: machine.Succeeded}
-	if first.signal != "" {
+	if len(first.awaited) > 0 {
 		end.status, end.failure = machine.Failed, &machine.Failure{Class: "NoSignal", Message: ErrNoSignal.Error()}
 	}
 	return end, 0, nil
+}
+
+// nextSignal returns the oldest signal in the inbox that would end a wait, or nil.
+func (r *run) nextSignal(cmd *command) (next *machine.Row) {
+	for _, awaited := range cmd.awaited {
+		if queue := r.inbox[awaited.name]; len(queue) > 0 && (next == nil || sentAt(queue[0]).Before(sentAt(next))) {
+			next = queue[0]
+		}
+	}
+	return next
 }
 
 // cameAfter reports whether a timer or wait would have ended before a signal, had a node been running the saga. One
@@ -62,8 +73,10 @@ func cameAfter(signal *machine.Row, cmd *command) bool {
 // missing returns the names of the signals that the run waits for and does not have in its inbox.
 func (r *run) missing() (names []string) {
 	for _, cmd := range r.open {
-		if cmd.signal != "" && len(r.inbox[cmd.signal]) == 0 {
-			names = append(names, cmd.signal)
+		for _, awaited := range cmd.awaited {
+			if len(r.inbox[awaited.name]) == 0 {
+				names = append(names, awaited.name)
+			}
 		}
 	}
 	slices.Sort(names)
@@ -75,7 +88,13 @@ func (r *run) fillInbox(ctx context.Context) error {
 	if len(names) == 0 {
 		return nil
 	}
-	rows, err := r.Log().Signals(ctx, r.inst.ID, names)
+	rows, err := r.Log().SignalsOf(ctx, signalAddresses(r.inst), names)
+	if early := earlyOf(r.inst, rows); len(early) > 0 {
+		if err := r.e.passOn(r.inst, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
+			return err
+		}
+		return r.fillInbox(ctx)
+	}
 	seen := map[string]bool{}
 	for _, row := range rows { // the store may return more, as MySQL compares names in any case
 		if _, wanted := slices.BinarySearch(names, row.Name); wanted && !seen[row.ID] {

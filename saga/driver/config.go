@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/preset"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/saga/sagalog"
@@ -60,6 +61,26 @@ type Config struct {
 	// loses digits beyond 2^53. By default an integer is an int64. The variables of state
 	// machines keep their types.
 	FloatNumbers bool
+	// Preset selects a set of safe defaults. Use 2: the engine then undoes the steps in doubt when their saga succeeds,
+	// retries failed undos without a coordinator too, and refuses a wait that is not shorter than its saga's time-out.
+	// Preset 1 does none of these. Default: the preset of the Coordinator's client, or none.
+	Preset int
+	// CompensateOnce limits Engine.Compensate to a single attempt within the call, as in release 0.4.0. It then returns
+	// ErrRunning for a saga that another process runs, instead of storing a request to undo it, and the engine does not
+	// retry a failed compensation of a saga that had succeeded.
+	CompensateOnce bool
+}
+
+// settlesSagas reports whether the engine has the safeguard of preset 2.
+func (c *Config) settlesSagas() (bool, error) {
+	safeguards, err := preset.Numbered(c.Preset)
+	if err != nil {
+		return false, fmt.Errorf("saga: Config.Preset: %w", err)
+	}
+	if client, ok := c.Coordinator.(preset.Provider); ok && c.Preset == 0 {
+		safeguards = client.Safeguards()
+	}
+	return safeguards.Has(preset.SettledSagas), nil
 }
 
 func (c *Config) applyDefaults() error {

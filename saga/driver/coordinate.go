@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -140,15 +141,25 @@ func (t Transaction) Write(ctx context.Context, b *machine.Batch, timeout time.D
 	return nil
 }
 
-// AddNotices makes a batch that ends a saga leave a notice until that is reported, and remove the request to undo that
-// the run has carried out. Write calls it.
+// PostWith adds a notice to a batch, if the store keeps notices.
+func (d *Driver) PostWith(b *machine.Batch, n machine.Notice) {
+	if d.board != nil && !slices.Contains(b.Post, n) {
+		b.Post = append(b.Post, n)
+	}
+}
+
+// AddNotices adds the follow-up work to a batch that ends a saga: the report to the coordinator, or else the retry of a
+// failed compensation. It also removes the request to undo that the run has carried out. Write calls it.
 func (t Transaction) AddNotices(b *machine.Batch, timeout time.Duration) {
 	i := b.Finish
 	if t.board == nil || i == nil || i.ParentID != "" {
 		return
 	}
 	if t.reportsEnd(i, timeout) {
-		b.Post = []machine.Notice{unreported(i)}
+		t.PostWith(b, unreported(i))
+	}
+	if t.retriesWithoutCoordinator(i) {
+		t.PostWith(b, machine.EndNotice(machine.RetryUndo, i))
 	}
 	if b.Unless == nil && t.UndoCause(i.ID) != nil {
 		b.Remove = []machine.Notice{undoRequest(i.ID, machine.UndoRequested)}

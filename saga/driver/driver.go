@@ -18,6 +18,8 @@ import (
 // Driver keeps the sagas that run in this process. It may be used concurrently.
 type Driver struct {
 	Config
+	// settles is whether the safeguard SettledSagas of preset 2 is on.
+	settles bool
 	// rows counts the runs of states.
 	rows atomic.Uint64
 	// needsRescan: errors of the log may have left sagas of this node that nobody runs.
@@ -78,7 +80,11 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	d := &Driver{Config: cfg, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{},
+	settles, err := cfg.settlesSagas()
+	if err != nil {
+		return nil, err
+	}
+	d := &Driver{Config: cfg, settles: settles, definitions: map[string]sagalog.Definition{}, running: map[string]*Life{},
 		refused: map[string]error{}, idle: map[string]time.Time{}, releasing: make(chan struct{}, 1), park: make(chan struct{})}
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
@@ -96,6 +102,9 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	}
 	return d, nil
 }
+
+// SettlesSagas reports whether the engine behaves as preset 2 says. See Config.Preset.
+func (d *Driver) SettlesSagas() bool { return d.settles }
 
 // closeGrace is how long Close waits for cancelled calls to return, and for their sagas to be released.
 const closeGrace = time.Second

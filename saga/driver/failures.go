@@ -18,6 +18,8 @@ import (
 // failures are what keeps sagas from their end, for the metrics and for summaries in the log.
 type failures struct {
 	log, reports, compensations *backlog.Failures
+	// followUps are ended sagas for which the undo of a step in doubt, or the handler of an unread signal, keeps failing.
+	followUps *backlog.Failures
 	// takeovers are sagas that this node cannot run or get. Whether another one has them, only the log tells.
 	takeovers *backlog.Failures
 }
@@ -27,12 +29,13 @@ func newFailures(log *slog.Logger) failures {
 		log:           backlog.NewFailures(backlog.SagaLog, log, 0),
 		reports:       backlog.NewFailures(backlog.SagaReport, log, 0),
 		compensations: backlog.NewFailures(backlog.SagaCompensation, log, 0),
+		followUps:     backlog.NewFailures(backlog.SagaCompensation, log, 0),
 		takeovers:     backlog.NewFailureLog(backlog.SagaUnowned, log),
 	}
 }
 
 func (f failures) clear() {
-	for _, kind := range []*backlog.Failures{f.log, f.reports, f.compensations, f.takeovers} {
+	for _, kind := range []*backlog.Failures{f.log, f.reports, f.compensations, f.followUps, f.takeovers} {
 		kind.Clear()
 	}
 }
@@ -81,6 +84,16 @@ func (d *Driver) trackCompensation(ctx context.Context, s *Saga) {
 	why = cmp.Or(why, s.Failure, &machine.Failure{Message: "its compensation has not succeeded"})
 	d.failures.compensations.Failed(ctx, d.Application, s.ID, "saga: a step could not be undone",
 		"saga", s.ID, "business_key", s.BusinessKey, "step", step, "error", why.Message)
+}
+
+// TrackFollowUp notes the outcome of work that the end of a saga has left behind. A failure is logged with the message, and
+// counts in the metrics until an attempt of any node has succeeded.
+func (d *Driver) TrackFollowUp(ctx context.Context, i *machine.Instance, message string, err error) {
+	if err == nil {
+		d.failures.followUps.Done(ctx, d.Application, i.ID)
+		return
+	}
+	d.failures.followUps.Failed(ctx, d.Application, i.ID, message, "saga", i.ID, "business_key", i.BusinessKey, "error", err)
 }
 
 // forgetFinished forgets the failed compensations, refusals and stopped runs of sagas that other nodes have finished.

@@ -73,7 +73,10 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 		if errors.Is(err, sagalog.ErrNotFound) && b.Insert != nil {
 			err = nil
 		}
-		if err != nil || b.In(log) {
+		if err != nil {
+			return err
+		}
+		if written, err := l.has(ctx, log, b); err != nil || written {
 			return err
 		}
 		return l.d.Store.Write(ctx, b)
@@ -82,6 +85,16 @@ func (l Log) Write(ctx context.Context, b *machine.Batch) error {
 		l.d.markOwned(b.Restart)
 	}
 	return err
+}
+
+// has reports whether a batch with an unknown outcome was written. Two nodes that restart a saga in the same millisecond
+// give it the same time, so for a restart the owner decides.
+func (l Log) has(ctx context.Context, log *machine.Log, b *machine.Batch) (bool, error) {
+	store, hasOwners := l.d.Store.(sagalog.Owner)
+	if !b.In(log) || !hasOwners || b.Restart == nil || b.Restart.ParentID != "" || b.Finish != nil {
+		return b.In(log), nil
+	}
+	return store.Owns(ctx, b.Restart.ID)
 }
 
 // confirmInsert finds out whether an instance is in the log whose first write was not answered.
@@ -112,8 +125,13 @@ func (l Log) Load(ctx context.Context, id string) (log *machine.Log, of sagalog.
 
 // Signals is Driver.Signals for one instance, with retries.
 func (l Log) Signals(ctx context.Context, id string, names []string) (rows []*machine.Row, err error) {
-	read := func() error { rows, err = l.d.Signals(ctx, []string{id}, names); return err }
-	err = l.retry(ctx, id, read, read)
+	return l.SignalsOf(ctx, []string{id}, names)
+}
+
+// SignalsOf is Driver.Signals with retries, for an instance and then its mailbox.
+func (l Log) SignalsOf(ctx context.Context, ids, names []string) (rows []*machine.Row, err error) {
+	read := func() error { rows, err = l.d.Signals(ctx, ids, names); return err }
+	err = l.retry(ctx, ids[0], read, read)
 	return rows, err
 }
 

@@ -36,6 +36,14 @@ type Engines interface {
 	Wake(id string) bool
 }
 
+// FollowUps are Engines that also do the work which the end of a saga can leave behind.
+type FollowUps interface {
+	// RetryUndo repeats the failed compensation of a saga, unless its instance has changed since log was read.
+	RetryUndo(ctx context.Context, log *machine.Log) error
+	// CheckSignals passes the unread signals of an ended saga to the application, and then removes the notice.
+	CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice)
+}
+
 // WatchNotices acts on the notices in the log until the driver closes, if the store keeps any.
 func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 	if d.board == nil {
@@ -44,7 +52,8 @@ func (d *Driver) WatchNotices(ctx context.Context, engines Engines) {
 	d.stopObserving = backlog.Observe(d.unowned)
 	own := &ownNotices{d: d, engines: engines, lastRead: time.Now()}
 	d.Every(ctx, PollInterval, own.poll)
-	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now()}
+	overdue := &overdueNotices{d: d, engines: engines, lastForgotten: time.Now(), retrying: make(chan struct{}, d.Parallel)}
+	overdue.followUps, _ = engines.(FollowUps)
 	d.Every(ctx, reconcileInterval, overdue.reconcile)
 }
 
@@ -123,9 +132,13 @@ func (o *ownNotices) read(ctx context.Context) error {
 type overdueNotices struct {
 	d       *Driver
 	engines Engines
+	// followUps is engines, if it implements that.
+	followUps FollowUps
 	// seen has when each notice of the last round was first read.
 	seen          map[machine.Notice]time.Time
 	lastForgotten time.Time
+	// retrying is the semaphore of the retries in progress.
+	retrying chan struct{}
 }
 
 // reconcile makes one round, and reports whether the store is still open.
@@ -159,13 +172,21 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 		switch i := instances[n.Instance]; {
 		case i == nil, i.Live && n.Kind == machine.Unreported: // the next end has its own notice
 			obsolete = append(obsolete, n)
+		case n.Kind == machine.CheckSignals:
+			if o.followUps != nil && !i.Live && o.engines.CanRun(ctx, i.MachineID) {
+				o.followUps.CheckSignals(ctx, i, n)
+			}
+		case n.Kind == machine.RetryUndo && n != machine.EndNotice(n.Kind, i):
+			obsolete = append(obsolete, n)
+		case n.Kind == machine.RetryUndo:
+			o.retry(ctx, i, n)
 		case i.Live: // the run meets the request
 		case n.Kind != machine.Unreported:
 			o.undo(ctx, i, n)
-		case failedAfterSuccess(i, n) && time.Since(i.Ended) < retryInterval:
+		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay:
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
-			r.retry = func() { o.retry(ctx, n) }
+			r.retry = func() { o.retry(ctx, i, n) }
 			reports = append(reports, r)
 		}
 	}
@@ -176,7 +197,8 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.Notice, err error) {
 	d := o.d
 	failing := d.failures.reports.Items(d.Application) // before the read, which then has their notices
-	all, err := d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported)
+	all, err := d.board.Notices(ctx, machine.UndoRequested, machine.TimedOut, machine.Signalled, machine.Unreported,
+		machine.RetryUndo, machine.CheckSignals)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -186,6 +208,7 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 	now := time.Now()
 	seen := make(map[machine.Notice]time.Time, len(all))
 	unreported := map[string]bool{}
+	followedUp := map[string]bool{}
 	for _, n := range all {
 		first, known := o.seen[n]
 		if !known {
@@ -198,11 +221,19 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 		case known && n.Kind != machine.Signalled:
 			overdue = append(overdue, n)
 		}
-		if n.Kind == machine.Unreported {
+		switch n.Kind {
+		case machine.Unreported:
 			unreported[n.Instance] = true
+		case machine.RetryUndo, machine.CheckSignals:
+			followedUp[n.Instance] = true
 		}
 	}
 	o.seen = seen
+	for _, id := range d.failures.followUps.Items(d.Application) {
+		if !followedUp[id] {
+			d.failures.followUps.Done(ctx, d.Application, id)
+		}
+	}
 	d.forgetReported(ctx, failing, unreported)
 	return overdue, obsolete, nil
 }
@@ -232,9 +263,14 @@ func (o *overdueNotices) undo(ctx context.Context, i *machine.Instance, request 
 	}
 	d.Background(func() {
 		ctx := context.WithoutCancel(ctx) // the run outlasts the round
-		if err := o.engines.Undo(ctx, request); err != nil && !sqlerr.IsAny(err, ErrFault, ErrRunning, ErrClosed, sagalog.ErrTaken) {
-			d.failures.compensations.Failed(ctx, d.Application, i.ID, "saga: a request to undo could not be carried out; trying again",
-				"saga", i.ID, "business_key", i.BusinessKey, "error", err)
-		}
+		d.trackUndo(ctx, i, o.engines.Undo(ctx, request))
 	})
+}
+
+// trackUndo reports the error of an undo that no caller waits for, unless it only means that someone else is at work.
+func (d *Driver) trackUndo(ctx context.Context, i *machine.Instance, err error) {
+	if err != nil && !sqlerr.IsAny(err, ErrFault, ErrRunning, ErrClosed, sagalog.ErrTaken) {
+		d.failures.compensations.Failed(ctx, d.Application, i.ID, "saga: a request to undo could not be carried out; trying again",
+			"saga", i.ID, "business_key", i.BusinessKey, "error", err)
+	}
 }

@@ -1,6 +1,7 @@
 package driver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,6 +150,9 @@ func (d *Driver) recoverActive(life context.Context, log *machine.Log, resume Re
 	err = OutageOf(err)
 	if err == nil && (!log.Instance.Live || !log.Instance.Updated.Equal(listed)) { // it has ended since, or another engine has taken it
 		d.dropLife(id)
+		if log.Instance.Live { // the log may still name this node as its owner
+			d.needsRescan.Store(true)
+		}
 		return nil
 	}
 	var r *Run
@@ -236,9 +240,9 @@ func track(ctx context.Context, f *backlog.Failures, resource, task string, err 
 // sagalog.ErrFenced only if the node cannot rejoin.
 func (d *Driver) search(ctx context.Context) ([]*machine.Log, error) {
 	logs, err := d.adopt(ctx)
-	if err == nil && d.needsRescan.CompareAndSwap(true, false) {
-		var own []*machine.Log
-		own, err = d.Store.Interrupted(ctx)
+	if !errors.Is(err, sagalog.ErrFenced) && d.needsRescan.CompareAndSwap(true, false) {
+		own, ownErr := d.Store.Interrupted(ctx)
+		err = cmp.Or(err, ownErr)
 		logs = append(logs, own...) // a saga that is in both is activated once
 	}
 	if err != nil {

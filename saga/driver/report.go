@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -42,10 +41,8 @@ type reports struct {
 	retrying sync.Once
 }
 
-// unreported is the notice of an instance's end. The tags of later runs sort after those of earlier ones.
-func unreported(i *machine.Instance) machine.Notice {
-	return machine.Notice{Kind: machine.Unreported, Instance: i.ID, Tag: strconv.FormatInt(i.Updated.UnixMilli(), 36)}
-}
+// unreported is the notice of an instance's end that stays until the coordinator has acknowledged it.
+func unreported(i *machine.Instance) machine.Notice { return machine.EndNotice(machine.Unreported, i) }
 
 // reportsEnd reports whether the coordinator is told of an end. After the time-out it asks by itself, unless a success
 // has ended the transaction.
@@ -58,7 +55,7 @@ func (t Transaction) reportsEnd(i *machine.Instance, timeout time.Duration) bool
 
 // reportEnd reports the end that a written batch has.
 func (t Transaction) reportEnd(ctx context.Context, b *machine.Batch) {
-	r := reportOf(ctx, b.Finish, b.Post...)
+	r := reportOf(ctx, b.Finish, slices.DeleteFunc(slices.Clone(b.Post), func(n machine.Notice) bool { return n.Kind != machine.Unreported })...)
 	if len(r.notices) > 0 { // the log has it, so the saga's caller need not wait for a coordinator that is away
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, reportTimeout)
@@ -205,7 +202,17 @@ func (d *Driver) forgetReported(ctx context.Context, failing []string, pending m
 	}
 }
 
-// removeAcknowledged removes the notices of reported ends. If that fails, they are reported once more.
+// RemoveLater removes notices whose work is done, together with others, within a second.
+func (d *Driver) RemoveLater(notices ...machine.Notice) {
+	if d.board == nil {
+		return
+	}
+	d.reports.mu.Lock()
+	defer d.reports.mu.Unlock()
+	d.reports.acknowledged = append(d.reports.acknowledged, notices...)
+}
+
+// removeAcknowledged removes the notices whose work is done. If that fails, the work is done once more.
 func (d *Driver) removeAcknowledged(ctx context.Context) error {
 	d.reports.mu.Lock()
 	notices := d.reports.acknowledged

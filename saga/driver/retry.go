@@ -1,19 +1,35 @@
 package driver
 
 import (
+	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// A coordinator retries failed compensations, but a saga can also be compensated after its success has ended its
-// transaction. Then the notice of the failed end stays in the log, and the nodes retry.
+// A coordinator retries the failed compensations of its transactions. The nodes retry in three other cases, each for as
+// long as a notice stays in the log:
+//
+//   - A saga was undone after its success had ended its transaction. The notice is that of the unreported end.
+//   - Under preset 2, the engine has no coordinator.
+//   - Under preset 2, a saga has succeeded, and one of its steps in doubt could not be undone.
 
-// retryInterval is the least time between two such attempts. It is the longest of a coordinator with default settings.
-const retryInterval = 30 * time.Second
+// The delay between two attempts doubles from firstRetryDelay to maxRetryDelay, which is the longest of a coordinator with
+// default settings.
+const (
+	firstRetryDelay = 5 * time.Second
+	maxRetryDelay   = 30 * time.Second
+)
+
+// retriesWithoutCoordinator reports whether the nodes are to retry the compensation of a saga that ends now.
+func (d *Driver) retriesWithoutCoordinator(i *machine.Instance) bool {
+	return d.settles && d.Coordinator == nil && compensationFailed(i.Compensation) && !(d.CompensateOnce && i.Status == machine.Succeeded)
+}
 
 // statusReader is a Coordinator that tells the status of a transaction. The answer to a report does not: for an unknown
 // transaction it repeats the reported status.
@@ -30,36 +46,60 @@ func failedAfterSuccess(i *machine.Instance, notices ...machine.Notice) bool {
 // transaction only it may, since an operator can have stopped it for work by hand.
 func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
 	reader, ok := d.Coordinator.(statusReader)
-	if !ok || !r.failedAfterSuccess {
+	if !ok || !r.failedAfterSuccess || d.CompensateOnce {
 		return false, nil
 	}
 	status, err := reader.Status(ctx, r.xid)
 	return status == protocol.StatusCommitted || status == protocol.StatusFinished, err
 }
 
-// retry repeats the compensation of the saga whose end a notice stands for, unless no attempt could succeed.
-func (o *overdueNotices) retry(ctx context.Context, end machine.Notice) {
-	log, err := o.d.Store.Load(ctx, end.Instance)
-	switch {
-	case err != nil, log.Instance.Live, unreported(log.Instance) != end: // a later round sees what has become of it
-	case hasFailedCompensation(log.Rows):
-		o.undo(ctx, log.Instance, undoRequest(end.Instance, machine.UndoRequested))
-	default: // it has stopped at a state that has no compensation
-		o.d.acknowledge(report{xid: end.Instance, notices: []machine.Notice{end}})
+// retry begins another attempt at the compensation that a notice stands for, in the background. If too many are in
+// progress, a later round does it.
+func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice machine.Notice) {
+	d := o.d
+	if o.followUps == nil || time.Since(i.Ended) < firstRetryDelay || d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
+		return
 	}
+	select {
+	case o.retrying <- struct{}{}:
+	default:
+		return
+	}
+	d.Background(func() {
+		defer func() { <-o.retrying }()
+		ctx := context.WithoutCancel(ctx) // the attempt outlasts the round
+		log, _, err := d.Log().Load(ctx, i.ID)
+		if err != nil || log.Instance.Live || machine.EndNotice(notice.Kind, log.Instance) != notice {
+			return // a later round sees what has become of it
+		}
+		switch due, failed := nextRetry(log); {
+		case !failed: // it has succeeded meanwhile, or has stopped at a state that has no compensation
+			d.RemoveLater(notice)
+		case !time.Now().Before(due):
+			d.trackUndo(ctx, i, o.followUps.RetryUndo(ctx, log))
+		}
+	})
 }
 
-// hasFailedCompensation reports whether the last attempt to undo some step has not succeeded.
-func hasFailedCompensation(rows []*machine.Row) bool {
-	failed := map[string]bool{}
-	for _, r := range rows {
+// nextRetry reports whether the last attempt to undo some step has not succeeded, and when the next attempt is due.
+func nextRetry(log *machine.Log) (due time.Time, failed bool) {
+	attempts := map[string]int{}
+	var last time.Time
+	for _, r := range log.Rows {
 		switch {
 		case !r.IsCompensation():
 		case r.Status == machine.Succeeded:
-			delete(failed, r.CompensatedFor)
+			delete(attempts, r.CompensatedFor)
 		default:
-			failed[r.CompensatedFor] = true
+			attempts[r.CompensatedFor]++
+			if at := cmp.Or(r.Ended, r.Started); at.After(last) {
+				last = at
+			}
 		}
 	}
-	return len(failed) > 0
+	if len(attempts) == 0 {
+		return due, false
+	}
+	most := slices.Max(slices.Collect(maps.Values(attempts)))
+	return last.Add(backoff.Delay(most-1, firstRetryDelay, maxRetryDelay)), true
 }

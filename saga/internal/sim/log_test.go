@@ -92,8 +92,10 @@ func (r *row) isStep() bool {
 
 // readChanges follows and checks what a transaction of p has committed.
 func (w *world) readChanges(p *process) {
-	// A running instance comes first, because its state explains the rows of the same transaction.
-	changes, err := w.db.run("SELECT * FROM changes ORDER BY kind = 'instance' AND e = 1 DESC, rowid", nil)
+	// The end of a wait comes first, because it explains why the instance gives up. A running instance follows, because its
+	// state explains the other rows of the same transaction.
+	changes, err := w.db.run("SELECT * FROM changes ORDER BY kind = 'row' AND c = 'SignalWait' AND d <> 'RU' DESC, "+
+		"kind = 'instance' AND e = 1 DESC, rowid", nil)
 	if err == nil {
 		_, err = w.db.run("DELETE FROM changes", nil)
 	}

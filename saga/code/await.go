@@ -1,0 +1,117 @@
+package code
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// Case is a signal that a wait accepts.
+type Case struct {
+	name    string
+	payload reflect.Type
+	// receive decodes the result of the wait into the caller's variable.
+	receive func(c *Context, wait *machine.Row) error
+}
+
+// On is saga.On.
+func On[T any](name string, payload *T) Case {
+	return Case{name, reflect.TypeFor[T](), func(c *Context, wait *machine.Row) error {
+		v, err := value[T](c, wait)
+		if payload != nil {
+			*payload = v
+		}
+		return err
+	}}
+}
+
+// Await is saga.Await.
+func Await[T any](c *Context, name string, timeout time.Duration) (T, error) {
+	var payload T
+	_, err := AwaitAny(c, timeout, On(name, &payload))
+	return payload, err
+}
+
+// keySignal is the key in the output of a wait for several signals that names the one which it has received.
+const keySignal = "signal"
+
+// AwaitAny is saga.AwaitAny.
+func AwaitAny(c *Context, timeout time.Duration, cases ...Case) (string, error) {
+	var names []string
+	for _, awaited := range cases {
+		checkName(awaited.name)
+		if slices.Contains(names, awaited.name) {
+			panic(fmt.Sprintf("saga: AwaitAny has two cases for the signal %q", awaited.name))
+		}
+		names = append(names, awaited.name)
+	}
+	if len(cases) == 0 {
+		panic("saga: AwaitAny needs at least one case")
+	}
+	name := clip.Ellipsis(strings.Join(names, " or "), maxName)
+	cmd := &command{place: c.place(history.Wait, name), awaited: cases}
+	cmd.choose(names[0])
+	input := map[string]any{}
+	for _, awaited := range cases {
+		input[cmd.fieldsKey(awaited.name)] = fieldsOf(awaited.payload)
+	}
+	cmd.input = input
+	if timeout != 0 {
+		cmd.due = c.s.run.now.Add(timeout)
+		input["until"] = cmd.due.UTC().Format(time.RFC3339Nano)
+	}
+	row := c.do(cmd)
+	if row.Status != machine.Succeeded {
+		return "", fmt.Errorf("%s: %w within %v", name, ErrNoSignal, timeout)
+	}
+	return cmd.signal, cases[slices.Index(names, cmd.signal)].receive(c, row)
+}
+
+// choose makes one of the awaited signals the result of a wait, and reports whether the wait accepts that name.
+func (cmd *command) choose(name string) bool {
+	n := slices.IndexFunc(cmd.awaited, func(c Case) bool { return c.name == name })
+	if n < 0 {
+		return false
+	}
+	cmd.signal = name
+	cmd.result = cmd.awaited[n].payload
+	return true
+}
+
+// fieldsKey is the key in a wait's input that has the fields of a signal's type.
+func (cmd *command) fieldsKey(signal string) string {
+	if len(cmd.awaited) == 1 {
+		return keyFields
+	}
+	return keyFields + " of " + signal
+}
+
+// checkDeadline notices a new wait or timer that the saga's time-out would cut short, so that the code for its expiry
+// would never run. Under preset 2 it returns an error if the wait could not fit in any saga. Otherwise it warns.
+func (r *run) checkDeadline(cmd *command) error {
+	if cmd.due.IsZero() {
+		return nil
+	}
+	deadline := r.deadline
+	if byCoordinator := r.inst.Started.Add(r.timeout); r.XID != "" && byCoordinator.Before(deadline) { // which no restart extends
+		deadline = byCoordinator
+	}
+	length := cmd.due.Sub(r.now)
+	if length < r.timeout && cmd.due.Before(deadline) {
+		return nil
+	}
+	if length >= r.timeout && r.SettlesSagas() {
+		return fmt.Errorf("it may wait for %v, but the saga times out after %v; set a longer Flow.Timeout", length, r.timeout)
+	}
+	if _, warned := r.e.warnedWaits.LoadOrStore([2]string{r.program.Key(), cmd.place.Name}, true); !warned {
+		r.Logger.Warn("saga: a wait may outlast the saga's time-out, which would undo the saga before the wait expires; set a longer Flow.Timeout",
+			"saga", r.inst.ID, "flow", r.program.Key(), "wait", cmd.place.Name, "length", length, "timeout", r.timeout)
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package code
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/saga/history"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// A signal for a saga that has not started is stored in the mailbox of its business key, and is later passed on to the saga
+// as an ordinary signal. The sender writes the mailbox and then looks for the saga again; the saga is stored, and then
+// reads the mailbox whenever it reads its signals. So at least one of the two sees the other.
+
+// SignalByKey gives a signal to the saga with a business key, which need not have started.
+func (e *Engine) SignalByKey(ctx context.Context, key, name string, payload any, o SignalOptions) error {
+	id, err := e.signalByKey(ctx, key, name, payload, o)
+	if err != nil {
+		return fmt.Errorf("saga: signal %q to the business key %q: %w", name, key, err)
+	}
+	e.Wake(id)
+	return nil
+}
+
+// signalByKey returns the id of the saga, or "" if it has not started.
+func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any, o SignalOptions) (string, error) {
+	if key == "" {
+		return "", errors.New("the business key is empty")
+	}
+	row, err := newSignal(name, payload, o)
+	if err != nil {
+		return "", err
+	}
+	log, err := e.Store.ByBusinessKey(ctx, e.Tenant, key)
+	if err == nil {
+		return log.Instance.ID, e.send(ctx, log.Instance, row, o)
+	}
+	if !errors.Is(err, sagalog.ErrNotFound) {
+		return "", err
+	}
+	row.InstanceID = sagalog.Mailbox(e.Tenant, key)
+	row.ServiceName = e.Tenant
+	row.BusinessKey = clip.EllipsisRunes(key, history.KeyColumn)
+	if err := e.storeSignal(ctx, row, nil, o); err != nil {
+		return "", err
+	}
+	log, err = e.Store.ByBusinessKey(ctx, e.Tenant, key)
+	if errors.Is(err, sagalog.ErrNotFound) {
+		return "", nil
+	}
+	if err == nil {
+		err = e.passOn(log.Instance, []*machine.Row{row}, func(b *machine.Batch) error { return e.Store.Write(ctx, b) })
+	}
+	if err != nil {
+		return "", fmt.Errorf("the signal is stored, but its saga may not notice it; send it again with the same SignalOptions.Key: %w", err)
+	}
+	return log.Instance.ID, e.checkStillOpen(ctx, log.Instance.ID, row)
+}
+
+// signalAddresses returns the ids under which an instance's signals can be stored: its own, and that of its mailbox.
+func signalAddresses(i *machine.Instance) []string {
+	if i.BusinessKey == "" {
+		return []string{i.ID}
+	}
+	return []string{i.ID, sagalog.Mailbox(i.Tenant, i.BusinessKey)}
+}
+
+// earlyOf returns those of an instance's signals that are still in its mailbox.
+func earlyOf(i *machine.Instance, signals []*machine.Row) []*machine.Row {
+	return slices.DeleteFunc(slices.Clone(signals), func(s *machine.Row) bool { return s.InstanceID == i.ID })
+}
+
+// passOn moves signals from a mailbox to their saga. A signal keeps the id of its row, so the saga gets it once, even if
+// several processes move it, or if the sender has repeated it with the same key.
+func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*machine.Batch) error) error {
+	for _, s := range early {
+		own, moved := *s, *s
+		own.InstanceID = i.ID
+		own.BusinessKey = ""
+		moved.Status = machine.Succeeded
+		moved.Ended = time.Now().UTC().Truncate(time.Millisecond)
+		err := write(&machine.Batch{Begun: []*machine.Row{&own}, Done: []*machine.Row{&moved}, Post: e.SignalNotice(i.ID)})
+		if errors.Is(err, sagalog.ErrExists) {
+			err = write(&machine.Batch{Done: []*machine.Row{&moved}})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

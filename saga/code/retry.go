@@ -1,0 +1,108 @@
+package code
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/qiao-tx/qiao/internal/backoff"
+	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/saga/machine"
+)
+
+// RetryPolicy says how a step is repeated after an error. The zero value makes five attempts within about 15 seconds.
+type RetryPolicy struct {
+	// MaxAttempts counts the first call too. Default 5. The saga's time-out also ends the retries, and undoes the saga.
+	MaxAttempts int
+	// FirstDelay is the pause after the first failure. It doubles after each further one. Default 1 s.
+	FirstDelay time.Duration
+	// MaxDelay bounds the pause. Default 1 min, or FirstDelay if that is longer.
+	MaxDelay time.Duration
+}
+
+// permanent marks an error of a step that must not be retried.
+type permanent struct{ error }
+
+func (e permanent) Unwrap() error { return e.error }
+
+// Permanent is saga.Permanent.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanent{err}
+}
+
+// StepWithRetry is saga.StepWithRetry.
+func StepWithRetry[T any](c *Context, name string, p RetryPolicy, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
+	if p.MaxAttempts < 0 || p.FirstDelay < 0 || p.MaxDelay < 0 {
+		panic(fmt.Sprintf("saga: the RetryPolicy %+v of the step %q: want no negative values", p, name))
+	}
+	p.MaxAttempts = cmp.Or(p.MaxAttempts, 5)
+	p.FirstDelay = cmp.Or(p.FirstDelay, time.Second)
+	p.MaxDelay = cmp.Or(p.MaxDelay, max(time.Minute, p.FirstDelay))
+	return step(c, name, &retryState{policy: p}, do, undo)
+}
+
+// retryState tracks the attempts of a step. All of them share the step's row, which stays unfinished until the last, so
+// they have one idempotency key and a replay sees one result. A nil *retryState allows no retry.
+type retryState struct {
+	policy RetryPolicy
+	// failed counts the attempts that have failed, and next is when the next one is due.
+	failed int
+	next   time.Time
+}
+
+// The keys of the row's input that hold a retryState, and the last error for people to read.
+const (
+	keyFailedAttempts = "failedAttempts"
+	keyRetryAt        = "retryAt" // milliseconds since 1970
+	keyLastError      = "lastError"
+)
+
+// restore reads the state that an earlier run has left in the step's row.
+func (s *retryState) restore(row *machine.Row) {
+	failed, logged := entry[int64](row.Input, keyFailedAttempts)
+	if s == nil || !logged {
+		return
+	}
+	next, _ := entry[int64](row.Input, keyRetryAt)
+	s.failed = int(failed)
+	s.next = time.UnixMilli(next)
+}
+
+// backsOff reports whether the next attempt is not yet due.
+func (s *retryState) backsOff() bool { return s != nil && time.Now().Before(s.next) }
+
+// allows reports whether a call that has ended in this way is to be repeated.
+func (s *retryState) allows(end completion) bool {
+	return s != nil && end.failure != nil && !end.permanent && s.failed+1 < s.policy.MaxAttempts
+}
+
+// scheduleRetry logs a failed attempt, and makes the step wait for the next.
+func (r *run) scheduleRetry(ctx context.Context, end completion) error {
+	cmd, s := end.command, end.command.retry
+	s.next = time.Now().Add(backoff.Delay(s.failed, s.policy.FirstDelay, s.policy.MaxDelay))
+	s.failed++
+	cmd.launched = false
+	cmd.repeats = cmd.repeats || end.status == machine.Unknown // later attempts cannot prove that this one did nothing
+	cmd.row.Input = map[string]any{keyFailedAttempts: int64(s.failed), keyRetryAt: s.next.UnixMilli(),
+		keyLastError: clip.Ellipsis(end.failure.Message, 500)}
+	r.Logger.Debug("saga: a step has failed, and will be retried", "saga", r.inst.ID, "step", cmd.place.Name, "attempt", s.failed, "at", s.next)
+	return r.write(ctx, &machine.Batch{Again: []*machine.Row{cmd.row}})
+}
+
+// nextRetry returns a channel that fires when the first back-off has passed, or nil if no step waits for a retry.
+func (r *run) nextRetry() <-chan time.Time {
+	var first *retryState
+	for _, cmd := range r.open {
+		if cmd.retry != nil && !cmd.launched && (first == nil || cmd.retry.next.Before(first.next)) {
+			first = cmd.retry
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return time.After(time.Until(first.next))
+}

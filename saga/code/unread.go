@@ -1,0 +1,175 @@
+package code
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/saga/driver"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// A saga can end with signals that it has accepted and never waited for. The sender of a signal checks afterwards that the
+// saga is still open, so every accepted signal is stored before the end, and one read after the end finds them all. That
+// read is made once a second for all sagas that have ended, and so does not delay any of them.
+
+// signalCheck is an ended saga whose unread signals have yet to be looked for.
+type signalCheck struct {
+	// instance has only the fields that identify the saga.
+	instance *machine.Instance
+	program  *Program
+	// notice is in the log if the program has a handler. It makes another node do the check if this one dies.
+	notice machine.Notice
+	// notBefore delays the check after a failure.
+	notBefore time.Time
+}
+
+// handlerRetryDelay is the pause before a handler that has failed is called again.
+const handlerRetryDelay = 5 * time.Second
+
+// CheckSignals queues the check that an overdue notice asks for.
+func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
+	e.mu.Lock()
+	_, queued := e.ended[i.ID]
+	e.mu.Unlock()
+	if queued {
+		return
+	}
+	// After an error the notice stays, and a later round comes here again. A build without the handler leaves it to others.
+	log, d, err := e.Load(ctx, i.ID)
+	if p := e.defined(d); err == nil && p.OnUnreadSignal != nil {
+		e.queueSignalCheck(log.Instance, p, notice)
+	}
+}
+
+func (e *Engine) queueSignalCheck(i *machine.Instance, p *Program, notice machine.Notice) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.ended[i.ID] = signalCheck{instance: &machine.Instance{ID: i.ID, Tenant: i.Tenant, BusinessKey: i.BusinessKey}, program: p, notice: notice}
+}
+
+// watchEnded checks the signals of ended sagas until the engine closes.
+func (e *Engine) watchEnded(ctx context.Context) {
+	e.Every(ctx, driver.PollInterval, func(ctx context.Context) bool {
+		e.checkEnded(ctx, func(c signalCheck) bool { return !time.Now().Before(c.notBefore) })
+		return true
+	})
+}
+
+// lastCheckTimeout bounds ReportUnread.
+const lastCheckTimeout = 250 * time.Millisecond
+
+// ReportUnread logs the unread signals of the sagas that have ended in the engine's last second. Call it after Close. Those
+// with a handler are left to other nodes.
+func (e *Engine) ReportUnread(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, lastCheckTimeout)
+	defer cancel()
+	e.checkEnded(ctx, func(c signalCheck) bool { return c.program.OnUnreadSignal == nil && ctx.Err() == nil })
+}
+
+// checkEnded makes the queued checks that due selects. One that fails stays in the queue.
+func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
+	e.mu.Lock()
+	checks := slices.Collect(maps.Values(e.ended))
+	e.mu.Unlock()
+	checks = slices.DeleteFunc(checks, func(c signalCheck) bool { return !due(c) })
+	slices.SortFunc(checks, func(a, b signalCheck) int { return strings.Compare(a.instance.ID, b.instance.ID) })
+	for some := range slices.Chunk(checks, pollChunk) {
+		unread, err := e.readUnread(ctx, some)
+		if err != nil {
+			return
+		}
+		for _, c := range some {
+			var signals []*machine.Row
+			for _, address := range signalAddresses(c.instance) {
+				signals = append(signals, unread[address]...)
+			}
+			e.finishCheck(ctx, c, e.handleUnread(ctx, c, signals))
+		}
+	}
+}
+
+// readUnread returns the signals that some ended sagas have not received, by the id under which they are stored.
+func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[string][]*machine.Row, error) {
+	var addresses []string
+	for _, c := range checks {
+		addresses = append(addresses, signalAddresses(c.instance)...)
+	}
+	unread := map[string][]*machine.Row{}
+	err := e.Poll(ctx, "unread signals", func() error {
+		rows, err := e.Store.Signals(ctx, addresses)
+		for _, row := range rows {
+			unread[row.InstanceID] = append(unread[row.InstanceID], row)
+		}
+		return err
+	})
+	return unread, err
+}
+
+func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
+	if c.program.OnUnreadSignal != nil && (err != nil || !c.notBefore.IsZero()) {
+		e.TrackFollowUp(ctx, c.instance, "saga: an unread signal could not be handled; trying again", err)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err != nil {
+		c.notBefore = time.Now().Add(handlerRetryDelay)
+		e.ended[c.instance.ID] = c
+		return
+	}
+	delete(e.ended, c.instance.ID)
+	if c.program.OnUnreadSignal != nil {
+		e.RemoveLater(c.notice)
+	}
+}
+
+// handleUnread passes a saga's unread signals to its handler, or logs them.
+func (e *Engine) handleUnread(ctx context.Context, c signalCheck, signals []*machine.Row) error {
+	i := c.instance
+	if early := earlyOf(i, signals); len(early) > 0 {
+		err := e.passOn(i, early, func(b *machine.Batch) error {
+			b.Post = nil // nobody is left to wake
+			return e.Store.Write(ctx, b)
+		})
+		if err != nil {
+			return err
+		}
+		signals, err = e.Store.Signals(ctx, []string{i.ID})
+		if err != nil {
+			return err
+		}
+	}
+	var failures []error
+	for _, s := range signals {
+		if c.program.OnUnreadSignal == nil {
+			e.Logger.Warn("saga: it has ended without receiving a signal that it had accepted; "+
+				"set Flow.OnUnreadSignal to handle such signals, or find them with `qiao saga list --unread-signals`",
+				"saga", i.ID, "business_key", i.BusinessKey, "signal", s.Name)
+		} else if err := e.callHandler(ctx, c, s); err != nil {
+			failures = append(failures, fmt.Errorf("%s: %w", s.Name, err))
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// callHandler gives one signal to the handler, and then marks it as skipped, so that it is neither handled nor listed again.
+func (e *Engine) callHandler(ctx context.Context, c signalCheck, s *machine.Row) error {
+	call, cancel := context.WithTimeout(xid.NewContext(ctx, ""), e.InvokeTimeout)
+	defer cancel()
+	result := make(chan error)
+	driver.Go(result, driver.ErrBrokeOff, func() error {
+		return e.Protect(c.instance.ID, "OnUnreadSignal", func() error { return c.program.OnUnreadSignal(call, sagalog.SignalOf(s, c.instance)) })
+	})
+	if err := <-result; err != nil {
+		return err
+	}
+	s.Status = machine.Skipped
+	s.Ended = time.Now().UTC().Truncate(time.Millisecond)
+	return e.Store.Write(ctx, &machine.Batch{Done: []*machine.Row{s}})
+}

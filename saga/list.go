@@ -1,0 +1,46 @@
+package saga
+
+import (
+	"context"
+	"fmt"
+	"iter"
+
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// List yields the sagas of the engine's tenant that match a filter, the newest first. It needs no coordinator.
+//
+//	for s, err := range engine.List(ctx, saga.Filter{State: sagalog.StateUndoFailed}) {
+//		if err != nil {
+//			return err
+//		}
+//		fmt.Println(s.ID, s.BusinessKey, s.UndoFailure)
+//	}
+//
+// Only a filter with a business key uses an index. The others scan the log, so they are for operators and background jobs.
+func (e *Engine) List(ctx context.Context, f Filter) iter.Seq2[Summary, error] {
+	store, err := e.lister()
+	if err != nil {
+		return func(yield func(Summary, error) bool) { yield(Summary{}, err) }
+	}
+	f.Tenant = e.driver.Tenant
+	return store.List(ctx, f)
+}
+
+// EarlySignals returns the signals of [Engine.SignalByKey] whose sagas have not started, or have not waited for them yet.
+// The oldest comes first. One that stays in this list probably has a wrong business key.
+func (e *Engine) EarlySignals(ctx context.Context) ([]UnreadSignal, error) {
+	store, err := e.lister()
+	if err != nil {
+		return nil, err
+	}
+	return store.EarlySignals(ctx, e.driver.Tenant)
+}
+
+func (e *Engine) lister() (sagalog.Lister, error) {
+	store, ok := e.driver.Store.(sagalog.Lister)
+	if !ok {
+		return nil, fmt.Errorf("saga: a %T cannot list its sagas; it must implement sagalog.Lister", e.driver.Store)
+	}
+	return store, nil
+}
