@@ -16,17 +16,22 @@ import (
 func newSagaCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "saga",
-		Short: "Check, draw and run state machines of sagas",
-		Long: `saga works with state machines in Seata's JSON language, including those that
-Seata's designer saves. See docs/saga.md.`,
-		Example: `  qiao saga validate order.json
+		Short: "List sagas, stop their retries, and check, draw and run state machines",
+		Long: `saga has two groups of commands. list, stop and tables work on the saga log in a
+service's database, and need no coordinator: list shows the sagas, and stop ends the
+retries of a failed compensation. validate, graph and run work with state machines in
+Seata's JSON language, including those that Seata's designer saves. See docs/saga.md.`,
+		Example: `  qiao saga list --driver sqlite --dsn saga.db --state undo-failed
+  qiao saga stop 019b7502c3a81f4e6d20b95c7a --driver sqlite --dsn saga.db
+  qiao saga validate order.json
   qiao saga graph order.json -o order.svg
   qiao saga run order.json --params '{"count": 2}' --fail balance.reduce=NoMoney`,
 		SuggestionsMinimumDistance: 2,
 		Args:                       knownCommand,
 		RunE:                       func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
-	cmd.AddCommand(newSagaValidateCommand(), newSagaGraphCommand(), newSagaRunCommand(), newSagaTablesCommand())
+	cmd.AddCommand(newSagaValidateCommand(), newSagaGraphCommand(), newSagaRunCommand(), newSagaTablesCommand(),
+		newSagaListCommand(), newSagaStopCommand())
 	return cmd
 }
 
