@@ -17,10 +17,15 @@ type Backlog struct {
 	UnownedSince time.Time
 	// Orphaned counts those of Unowned that have no owner at all, which releases up to 0.5.0 could cause.
 	Orphaned int
+	// OwnerGoneSince is UnownedSince without the orphans: it covers only the sagas whose node is silent or has released them.
+	OwnerGoneSince time.Time
 	// Unreported counts the ends that the coordinator has not acknowledged, which normally takes a second.
-	// UnreportedSince is the first of them, or of a sample.
+	// UnreportedSince is the first of them, or of a sample. It leaves out the sagas of FailedAfterSuccess.
 	Unreported      int
 	UnreportedSince time.Time
+	// FailedAfterSuccess counts those of Unreported that had succeeded, and whose undo has then failed. Their notices also
+	// schedule the engines' retries, so they stay in the log even when the coordinator has acknowledged the end.
+	FailedAfterSuccess int
 	// UndoRequests counts the requests to undo that are not yet carried out.
 	UndoRequests int
 }
@@ -60,6 +65,7 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 	if err != nil {
 		return b, fmt.Errorf("saga log: count the sagas of silent nodes: %w", err)
 	}
+	b.OwnerGoneSince = b.UnownedSince
 	orphans, err := s.findOrphans(ctx)
 	if err != nil {
 		return b, fmt.Errorf("saga log: count the sagas without an owner: %w", err)
@@ -76,18 +82,38 @@ func (s *SQL) Backlog(ctx context.Context) (b Backlog, err error) {
 		return b, err
 	}
 	b.UndoRequests = len(requested)
-	unreported, err := s.noticed(ctx, machine.Unreported)
+	err = s.countUnreported(ctx, &b)
+	return b, err
+}
+
+// countUnreported sets Unreported, UnreportedSince and FailedAfterSuccess. A coordinator's outage can leave very many
+// notices, so it reads instances only until it has a full sample for UnreportedSince.
+func (s *SQL) countUnreported(ctx context.Context, b *Backlog) error {
+	ids, err := s.noticed(ctx, machine.Unreported)
 	if err != nil {
-		return b, err
+		return err
 	}
-	b.Unreported = len(unreported)
-	sample, err := s.Instances(ctx, unreported[:min(len(unreported), purgeChunk)])
-	for _, i := range sample {
-		if !i.Live && (b.UnreportedSince.IsZero() || i.Ended.Before(b.UnreportedSince)) {
-			b.UnreportedSince = i.Ended
+	b.Unreported = len(ids)
+	read := 0
+	for chunk := range slices.Chunk(ids, purgeChunk) {
+		instances, err := s.Instances(ctx, chunk)
+		if err != nil {
+			return err
+		}
+		for _, i := range instances {
+			switch {
+			case i.Status == machine.Succeeded && i.Compensation != "" && i.Compensation != machine.Succeeded:
+				b.FailedAfterSuccess++
+			case !i.Live && (b.UnreportedSince.IsZero() || i.Ended.Before(b.UnreportedSince)):
+				b.UnreportedSince = i.Ended
+			}
+		}
+		read += len(chunk)
+		if read-b.FailedAfterSuccess >= purgeChunk {
+			break
 		}
 	}
-	return b, err
+	return nil
 }
 
 func (s *SQL) countUnowned(ctx context.Context) (count int, since time.Time, err error) {
