@@ -41,7 +41,7 @@ were reported, and which Go services have no preset. With --config it checks a s
 the disk of its data directory, and asks that server or its cluster; with --dsn, whether a service's database can take part
 in AT transactions, which of its tables AT refuses, whether another cluster of coordinators uses it,
 which of its undo records belong to transactions that the coordinator has lost, whether a crash or a fail-over can lose its commits,
-whether messages of its outbox or sagas of its log are stuck,
+whether messages of its outbox or sagas of its log are stuck, whether sagas have left steps in doubt or unread signals,
 which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
 A NOTE is about what may be in order.`,
 		Example: `  qiao doctor

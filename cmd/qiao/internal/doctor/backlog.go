@@ -11,7 +11,6 @@ import (
 	"github.com/qiao-tx/qiao/internal/clip"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/outbox"
-	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
 const (
@@ -77,39 +76,4 @@ func describeSetAside(ctx context.Context, box *outbox.Outbox) string {
 	}
 	m := &first[0]
 	return fmt.Sprintf("; the oldest is %s of the topic %s, put %s ago: %s", m.ID, m.Topic, display.Since(m.Created), clip.EllipsisRunes(m.LastError, 400))
-}
-
-// checkSagaLog reports sagas that no replica runs or that are half undone, and ends that the coordinator lacks. It says
-// nothing of a database without a saga log.
-func (d *doctor) checkSagaLog(ctx context.Context, db *sql.DB) {
-	ctx, cancel := context.WithTimeout(ctx, backlogTimeout)
-	defer cancel()
-	b, err := sagalog.ReadBacklog(ctx, sagalog.Config{DB: db})
-	if sqlerr.NoTable(err) {
-		return
-	}
-	if err != nil {
-		d.noteUnread("saga log", err)
-		return
-	}
-	unowned := isStuck(b.UnownedSince)
-	if unowned {
-		d.problem("saga log", fmt.Sprintf("sagas that no replica runs: %d, some of them for %s", b.Unowned, display.Since(b.UnownedSince)),
-			"start a replica that has their code and calls Recover; if a replica is frozen, kill it or end its session in the database")
-	}
-	unreported := isStuck(b.UnreportedSince)
-	if unreported {
-		d.note("saga log", fmt.Sprintf("sagas whose end the coordinator has not learned: %d; one ended %s ago", b.Unreported, display.Since(b.UnreportedSince)),
-			"start the coordinator and a replica that can reach it; the reports are then repeated")
-	}
-	halfUndone, example, err := sagalog.CountHalfUndone(ctx, sagalog.Config{DB: db})
-	switch {
-	case err != nil:
-		d.noteUnread("saga log", err)
-	case halfUndone > 0: // only a note, because the log does not show which were repaired by hand
-		d.note("saga log", fmt.Sprintf("sagas that are half undone: %d, such as %s", halfUndone, example),
-			"the application's log names the step; repair its service, and without a coordinator call Compensate again")
-	case !unowned && !unreported:
-		d.fine("saga log", "no saga is half undone, or has waited 5 minutes for a replica or for the report of its end")
-	}
 }

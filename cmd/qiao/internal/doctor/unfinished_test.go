@@ -182,7 +182,7 @@ func TestAFailedCompensationAfterASuccess(t *testing.T) {
 		require.NoError(t, err)
 		time.Sleep(10 * time.Minute)
 		synctest.Wait() // a retry may be due at this very moment, and the saga runs until that has failed
-		requireOne(t, `^note: sagas that are half undone: 1, such as `+id, check(t, s, dsn, "saga log"))
+		requireOne(t, `^note: sagas that are half undone: 1, such as `+id+`; being retried by the engines: 1$`, check(t, s, dsn, "saga log"))
 
 		r.releaseFails.Store(false)
 		time.Sleep(time.Minute)
