@@ -179,7 +179,7 @@ func TestWhatCannotBegin(t *testing.T) {
 			define(t, e, oneStep)
 			waiting := saga.Code("waits", "1", func(c *saga.Context, _ string) (string, error) { return saga.Await[string](c, "go", 0) })
 			require.NoError(t, e.Register(t.Context(), waiting))
-			for _, key := range []string{strings.Repeat("k", 49), "k\x00\xff"} {
+			for _, key := range []string{strings.Repeat("k", 256), "k\x00\xff"} {
 				_, err := e.Start(t.Context(), "one", nil, saga.StartOptions{BusinessKey: key})
 				assert.ErrorIs(t, err, sagalog.ErrValue, "%q", key)
 				_, err = waiting.Start(t.Context(), e, "", saga.StartOptions{BusinessKey: key})

@@ -39,10 +39,7 @@ It does NOT stop or cancel a running saga. For that, call Engine.Compensate.
 If an attempt is in progress, stop waits for its end, and fails after --timeout.
 After stop has succeeded, no attempt begins until the service calls Compensate again.
 It also succeeds if no retries were scheduled. It fails if a coordinator retries the
-compensation; "qiao tx stop" stops those retries.
-
-` + sagaTimeZoneHelp + ` Otherwise stop
-does not find the retries.`,
+compensation; "qiao tx stop" stops those retries.`,
 		Example: `  qiao saga stop 019b7502c3a81f4e6d20b95c7a --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {

@@ -168,6 +168,7 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 	if err != nil {
 		return nil, err
 	}
+	var retries []machine.Notice
 	for _, n := range overdue {
 		switch i := instances[n.Instance]; {
 		case i == nil, i.Live && n.Kind == machine.Unreported: // the next end has its own notice
@@ -176,21 +177,23 @@ func (o *overdueNotices) settle(ctx context.Context) (reports []report, err erro
 			if o.followUps != nil && !i.Live && o.engines.CanRun(ctx, i.MachineID) {
 				o.followUps.CheckSignals(ctx, i, n)
 			}
-		case n.Kind == machine.RetryUndo && n != machine.EndNotice(n.Kind, i):
-			obsolete = append(obsolete, n)
 		case n.Kind == machine.RetryUndo:
-			o.retry(ctx, i, n)
+			retries = append(retries, n)
 		case i.Live: // the run meets the request
 		case n.Kind != machine.Unreported:
 			o.undo(ctx, i, n)
 		case failedAfterSuccess(i, n) && time.Since(i.Ended) < maxRetryDelay:
 		case o.mayReport(ctx, i):
 			r := reportOf(ctx, i, n)
-			r.retry = func() { o.retry(ctx, i, n) }
+			r.retry = func() {
+				if n == unreported(i) { // not after StopRetries, nor for the notice of an earlier end
+					o.retry(ctx, i, n)
+				}
+			}
 			reports = append(reports, r)
 		}
 	}
-	return reports, d.board.RemoveNotices(ctx, obsolete)
+	return reports, errors.Join(o.retryAll(ctx, retries, instances), d.board.RemoveNotices(ctx, obsolete))
 }
 
 // list reads the notices. Those of signals are never overdue, but expire. Of several ends only the last counts.
@@ -208,6 +211,7 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 	now := time.Now()
 	seen := make(map[machine.Notice]time.Time, len(all))
 	unreported := map[string]bool{}
+	retried := map[string]bool{}
 	followedUp := map[string]bool{}
 	for _, n := range all {
 		first, known := o.seen[n]
@@ -216,7 +220,8 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 		}
 		seen[n] = first
 		switch {
-		case n.Kind == machine.Signalled && now.Sub(first) > signalExpiry, n.Kind == machine.Unreported && unreported[n.Instance]:
+		case n.Kind == machine.Signalled && now.Sub(first) > signalExpiry, n.Kind == machine.Unreported && unreported[n.Instance],
+			n.Kind == machine.RetryUndo && retried[n.Instance]:
 			obsolete = append(obsolete, n)
 		case known && n.Kind != machine.Signalled:
 			overdue = append(overdue, n)
@@ -224,7 +229,10 @@ func (o *overdueNotices) list(ctx context.Context) (overdue, obsolete []machine.
 		switch n.Kind {
 		case machine.Unreported:
 			unreported[n.Instance] = true
-		case machine.RetryUndo, machine.CheckSignals:
+		case machine.RetryUndo:
+			retried[n.Instance] = true
+			followedUp[n.Instance] = true
+		case machine.CheckSignals:
 			followedUp[n.Instance] = true
 		}
 	}

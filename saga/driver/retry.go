@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -53,11 +54,36 @@ func (d *Driver) leavesRetry(ctx context.Context, r report) (bool, error) {
 	return status == protocol.StatusCommitted || status == protocol.StatusFinished, err
 }
 
+// retryAll begins the retries of RetryUndo notices. It reads the notices again first, because StopRetries may have removed
+// one before the instances were read. If it does so later, it changes the instance, and the attempt notices that.
+func (o *overdueNotices) retryAll(ctx context.Context, notices []machine.Notice, instances map[string]*machine.Instance) error {
+	if len(notices) == 0 {
+		return nil
+	}
+	current, err := o.d.board.Notices(ctx, machine.RetryUndo)
+	if err != nil {
+		return err
+	}
+	present := map[machine.Notice]bool{}
+	for _, n := range current {
+		present[n] = true
+	}
+	if len(notices) > cap(o.retrying) { // the round has no room for all, and must not always pick the same ones
+		rand.Shuffle(len(notices), func(a, b int) { notices[a], notices[b] = notices[b], notices[a] })
+	}
+	for _, n := range notices {
+		if present[n] {
+			o.retry(ctx, instances[n.Instance], n)
+		}
+	}
+	return nil
+}
+
 // retry begins another attempt at the compensation that a notice stands for, in the background. If too many are in
 // progress, a later round does it.
 func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	d := o.d
-	if o.followUps == nil || time.Since(i.Ended) < firstRetryDelay || d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
+	if o.followUps == nil || i.Live || time.Since(i.Ended) < firstRetryDelay || d.Life(i.ID) != nil || !o.engines.CanRun(ctx, i.MachineID) {
 		return
 	}
 	select {
@@ -69,7 +95,7 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 		defer func() { <-o.retrying }()
 		ctx := context.WithoutCancel(ctx) // the attempt outlasts the round
 		log, _, err := d.Log().Load(ctx, i.ID)
-		if err != nil || log.Instance.Live || machine.EndNotice(notice.Kind, log.Instance) != notice {
+		if err != nil || log.Instance.Live || !log.Instance.Updated.Equal(i.Updated) {
 			return // a later round sees what has become of it
 		}
 		switch due, failed := nextRetry(log); {

@@ -30,7 +30,7 @@ const (
 )
 
 // EndNotice returns the notice of a kind that belongs to the present end of an instance. Its tag is made from the time of
-// the last restart, so the notice is obsolete after the next one, and the tags of later runs sort after those of earlier ones.
+// the last restart, so the tags of later runs sort after those of earlier ones.
 func EndNotice(kind NoticeKind, i *Instance) Notice {
 	tag := strconv.FormatInt(i.Updated.UnixMilli(), 36)
 	if kind != Unreported { // one end can have notices of several kinds

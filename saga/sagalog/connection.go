@@ -79,7 +79,7 @@ func (c *connection) use(ctx context.Context, f func() error) error {
 	}
 	err := f()
 	c.lastUsed = time.Now()
-	if err == nil || errors.Is(err, errCondition) || sqlerr.Duplicate(err) && !errors.Is(err, ErrUnanswered) {
+	if err == nil || isRefusal(err) && !sqlerr.IsAny(err, ErrUnanswered, errNotRolledBack) {
 		return err
 	}
 	c.drop()
@@ -88,6 +88,9 @@ func (c *connection) use(ctx context.Context, f func() error) error {
 	}
 	return err
 }
+
+// isRefusal reports whether a write has failed for a reason that diagnose can find.
+func isRefusal(err error) bool { return errors.Is(err, errCondition) || sqlerr.Duplicate(err) }
 
 // writeMode says how a group is sent.
 type writeMode uint8
@@ -171,7 +174,7 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 	if mode == patient {
 		before, after = before[:len(before)-1], before[len(before)-1:]
 	}
-	return c.store.session.onConn(ctx, c.conn, func(ctx context.Context, _ *sql.Conn) error {
+	return c.inTransaction(ctx, func(ctx context.Context) error {
 		if err := c.check(ctx, before); err != nil {
 			return err
 		}
@@ -182,6 +185,17 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 		}
 		return c.check(ctx, after)
 	})
+}
+
+// inTransaction runs f between BEGIN and COMMIT, each of which has the time limit of a statement.
+func (c *connection) inTransaction(ctx context.Context, f func(context.Context) error) error {
+	exec := func(text string) error {
+		ctx, cancel := c.limit(ctx)
+		defer cancel()
+		_, err := c.conn.ExecContext(ctx, text)
+		return err
+	}
+	return c.store.session.transact(exec, func() error { return f(ctx) })
 }
 
 // check locks the rows of the conditions, and returns errCondition unless they all hold.

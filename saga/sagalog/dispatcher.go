@@ -94,7 +94,8 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	if d.heartbeatDue && len(d.idle) > 0 {
 		d.startHeartbeat(ctx)
 	}
-	// A write holds a shared lock on the node's row, and PostgreSQL lets new ones overtake the heartbeat's exclusive lock.
+	// No group starts during a heartbeat. A write takes a shared lock on the node's row, and PostgreSQL would let it
+	// overtake the heartbeat's request for an exclusive one.
 	for len(d.queue) > 0 && len(d.idle) > 0 && !d.heartbeatRunning {
 		d.startGroup(ctx)
 	}

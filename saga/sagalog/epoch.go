@@ -236,7 +236,7 @@ func (c *connection) heartbeat(ctx context.Context) {
 	for range 2 { // the connection may have been closed, or the epoch renewed
 		epoch, _ := s.epochs.present()
 		var renewed int64
-		renew := func(ctx context.Context, _ *sql.Conn) error {
+		renew := func(ctx context.Context) error {
 			result, err := c.exec(ctx, statement{"UPDATE qiao_saga_node SET alive_until = ? WHERE node = ? AND epoch = ?",
 				[]any{s.aliveUntil(), s.cfg.Node, epoch}})
 			if err != nil {
@@ -253,12 +253,7 @@ func (c *connection) heartbeat(ctx context.Context) {
 			}
 			return err
 		}
-		err := c.use(ctx, func() error {
-			if s.atOnce != nil { // statements commit by themselves
-				return renew(ctx, c.conn)
-			}
-			return s.session.onConn(ctx, c.conn, renew)
-		})
+		err := c.use(ctx, func() error { return c.inTransaction(ctx, renew) })
 		if err == nil && renewed > 0 {
 			return
 		}

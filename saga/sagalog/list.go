@@ -204,13 +204,9 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	if err := f.validate(); err != nil {
 		return err
 	}
-	retries, err := s.Notices(ctx, machine.RetryUndo, machine.Unreported)
+	notices, err := s.retryNotices(ctx)
 	if err != nil {
 		return err
-	}
-	posted := map[machine.Notice]bool{}
-	for _, n := range retries {
-		posted[n] = true
 	}
 	definitions := map[string]Definition{}
 	for before := ""; ; {
@@ -235,7 +231,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				definitions[id] = d
 			}
 			found, matches := f.summarize(log, definitions[id])
-			found.Retrying = slices.ContainsFunc(retryNotices(log.Instance), func(n machine.Notice) bool { return posted[n] })
+			found.Retrying = found.UndoFailure != "" && len(retriesOf(log.Instance, notices[found.ID])) > 0
 			if matches && !yield(found) {
 				return nil
 			}

@@ -84,6 +84,11 @@ func certainlyFailed(err error) bool {
 
 // compoundStatement wraps the ordinary statements of a transaction in MariaDB's BEGIN NOT ATOMIC.
 func (s *SQL) compoundStatement(group []request, conditions []condition) (statement, bool) {
+	// A server prepares each combination of changes anew. Restarts come in bursts of ever different sizes, and would only
+	// evict the statements of ordinary steps.
+	if len(groupByKind(group)[restartInstance]) > 0 {
+		return statement{}, false
+	}
 	check := s.conjunction(conditions)
 	var text strings.Builder
 	text.WriteString("BEGIN NOT ATOMIC DECLARE holds BOOL; DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; " +

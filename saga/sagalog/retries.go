@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -22,17 +23,27 @@ type RetryStopper interface {
 	StopRetries(ctx context.Context, id string) (stopped bool, err error)
 }
 
-// retryNotices returns the notices that make the engines retry a compensation of an ended instance. The second is that of
-// an unreported end, which 0.5.0 leaves in the log for this purpose when the undo of a success has failed.
-func retryNotices(i *machine.Instance) []machine.Notice {
-	if i.Live {
-		return nil
+// retryNotices lists the notices that may schedule retries, by their instance.
+func (s *SQL) retryNotices(ctx context.Context) (map[string][]machine.Notice, error) {
+	all, err := s.Notices(ctx, machine.RetryUndo, machine.Unreported)
+	byInstance := map[string][]machine.Notice{}
+	for _, n := range all {
+		byInstance[n.Instance] = append(byInstance[n.Instance], n)
 	}
-	notices := []machine.Notice{machine.EndNotice(machine.RetryUndo, i)}
-	if i.Status == machine.Succeeded && StateOf(i) == StateUndoFailed {
-		notices = append(notices, machine.EndNotice(machine.Unreported, i))
-	}
-	return notices
+	return byInstance, err
+}
+
+// retriesOf returns those of an instance's retryNotices that make the engines retry its compensation. The notice of an
+// unreported end does so only if the undo of a success has failed. Their tags are not compared with the instance's time,
+// because a tool may read that in another time zone than the engines.
+func retriesOf(i *machine.Instance, notices []machine.Notice) []machine.Notice {
+	state := StateOf(i)
+	return slices.DeleteFunc(slices.Clone(notices), func(n machine.Notice) bool {
+		if n.Kind == machine.Unreported {
+			return state != StateUndoFailed || i.Status != machine.Succeeded
+		}
+		return state != StateUndoFailed && state != StateSucceeded
+	})
 }
 
 // StopRetries is SQL.StopRetries for tools. It does not join cfg.Node.
@@ -73,11 +84,15 @@ func (s *SQL) StopRetries(ctx context.Context, id string) (stopped bool, err err
 // removeRetries deletes the notices of an instance's retries. It also changes the instance's time, so that an attempt
 // which has already read the saga cannot begin. The error is ErrTaken if one has begun since the instance was read.
 func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed bool, err error) {
+	notices, err := s.retryNotices(ctx)
+	if err != nil {
+		return false, err
+	}
 	var keys []string
-	for _, n := range retryNotices(i) {
+	for _, n := range retriesOf(i, notices[i.ID]) {
 		keys = append(keys, keyOf(n))
 	}
-	if len(keys) == 0 {
+	if i.Live || StateOf(i) == StateUndone {
 		return false, nil
 	}
 	err = s.inTx(ctx, func(ctx context.Context, c *sql.Conn) error {
@@ -88,6 +103,9 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		}
 		if len(unchanged) == 0 {
 			return ErrTaken
+		}
+		if len(keys) == 0 {
+			return nil
 		}
 		in, args := inList(keys)
 		result, err := c.ExecContext(ctx, s.q("DELETE FROM qiao_saga_owner WHERE machine_inst_id IN "+in), args...)

@@ -76,7 +76,12 @@ func (s session) run(ctx context.Context, db *sql.DB, f func(context.Context, *s
 		return err
 	}
 	defer func() { _ = c.Close() }()
-	err = s.onConn(ctx, c, f)
+	ctx = sqlctx.Bookkeeping(ctx)
+	exec := func(statement string) error {
+		_, err := c.ExecContext(ctx, statement)
+		return err
+	}
+	err = s.transact(exec, func() error { return f(ctx, c) })
 	if err != nil || s.setup != "" {
 		discard(c)
 	}
@@ -98,18 +103,22 @@ func (s session) connect(ctx context.Context, db *sql.DB) (*sql.Conn, error) {
 // errNotBegun marks a failure before any change was sent, such as that of a transaction's first statement.
 var errNotBegun = errors.New("begin a transaction")
 
-// onConn runs f in a transaction. After an error the connection may still be inside
-// of it: the caller discards it.
-func (s session) onConn(ctx context.Context, c *sql.Conn, f func(context.Context, *sql.Conn) error) error {
-	ctx = sqlctx.Bookkeeping(ctx)
-	if _, err := c.ExecContext(ctx, s.begin); err != nil {
+// errNotRolledBack marks a transaction that may still be open after its failure.
+var errNotRolledBack = errors.New("roll back")
+
+// transact runs f in a transaction. exec sends a statement on f's connection. After an error that connection may still be
+// inside the transaction, so the caller discards it.
+func (s session) transact(exec func(statement string) error, f func() error) error {
+	if err := exec(s.begin); err != nil {
 		return fmt.Errorf("%w: %w", errNotBegun, err)
 	}
-	if err := f(ctx, c); err != nil {
-		_, undone := c.ExecContext(ctx, "ROLLBACK")
-		return errors.Join(err, undone)
+	if err := f(); err != nil {
+		if rollbackErr := exec("ROLLBACK"); rollbackErr != nil {
+			return errors.Join(err, fmt.Errorf("%w: %w", errNotRolledBack, rollbackErr))
+		}
+		return err
 	}
-	if _, err := c.ExecContext(ctx, "COMMIT"); err != nil {
+	if err := exec("COMMIT"); err != nil {
 		return fmt.Errorf("%w: %w", ErrUnanswered, err)
 	}
 	return nil

@@ -152,7 +152,7 @@ func (c *connection) attempt(ctx context.Context, group []*entry, epoch int64, m
 	if err == nil || ctx.Err() != nil || sqlerr.LockTimeout(err) || sqlerr.IsAny(err, ErrUnanswered, errNoConnection, errNotBegun) {
 		return answer(group, err)
 	}
-	if errors.Is(err, errCondition) || sqlerr.Duplicate(err) {
+	if isRefusal(err) {
 		refusals, present, diagnosisErr := c.diagnose(ctx, requests)
 		if diagnosisErr == nil && !c.store.epochs.confirm(present) {
 			return answer(group, c.store.fenced())

@@ -1,0 +1,264 @@
+package sagalog_test
+
+import (
+	"bytes"
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// network lets a test delay a packet and close the connections to a database server.
+type network struct {
+	// delayWith is the text of the next packet to delay. The client sees its connection break instead.
+	delayWith atomic.Pointer[string]
+	// deliver sends the delayed packet, and waits for the server's answer.
+	deliver chan func()
+
+	mu    sync.Mutex
+	conns []net.Conn
+}
+
+func (n *network) dial(ctx context.Context, kind, address string) (net.Conn, error) {
+	conn, err := new(net.Dialer).DialContext(ctx, kind, address)
+	if err != nil {
+		return nil, err
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.conns = append(n.conns, conn)
+	return &delayingConn{Conn: conn, network: n}, nil
+}
+
+// closeAll closes the connections without telling their users, as a restart of the server does.
+func (n *network) closeAll() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, conn := range n.conns {
+		_ = conn.Close()
+	}
+	n.conns = nil
+}
+
+type delayingConn struct {
+	net.Conn
+	network *network
+	broken  atomic.Bool
+}
+
+var errBroken = errors.New("connection reset")
+
+func (c *delayingConn) Write(p []byte) (int, error) {
+	if c.broken.Load() {
+		return 0, errBroken
+	}
+	text := c.network.delayWith.Load()
+	if text == nil || !bytes.Contains(p, []byte(*text)) || !c.network.delayWith.CompareAndSwap(text, nil) {
+		return c.Conn.Write(p)
+	}
+	c.broken.Store(true)
+	packet := bytes.Clone(p)
+	c.network.deliver <- func() {
+		_ = c.Conn.SetDeadline(time.Time{})
+		if _, err := c.Conn.Write(packet); err == nil {
+			_, _ = c.Conn.Read(make([]byte, 1))
+		}
+		_ = c.Conn.Close()
+	}
+	return len(p), nil
+}
+
+func (c *delayingConn) Read(p []byte) (int, error) {
+	if c.broken.Load() {
+		return 0, errBroken
+	}
+	return c.Conn.Read(p)
+}
+
+func (c *delayingConn) Close() error {
+	if c.broken.Load() {
+		return nil
+	}
+	return c.Conn.Close()
+}
+
+// onEachServer runs a test on the databases that are reached through a network.
+func onEachServer(t *testing.T, test func(t *testing.T, db *sql.DB, n *network)) {
+	for name, dsn := range map[string]func(testing.TB) string{"postgresql": testenv.PostgreSQL, "mysql": testenv.MySQL, "mariadb": testenv.MariaDB} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			n := &network{deliver: make(chan func(), 1)}
+			db := openThrough(t, n, name, dsn(t))
+			t.Cleanup(func() { _ = db.Close() })
+			require.NoError(t, sagalog.CreateTables(t.Context(), db))
+			test(t, db, n)
+		})
+	}
+}
+
+func openThrough(t *testing.T, n *network, name, dsn string) *sql.DB {
+	if name == "postgresql" {
+		cfg, err := pgx.ParseConfig(dsn)
+		require.NoError(t, err)
+		cfg.DialFunc = n.dial
+		cfg.TLSConfig = nil
+		return stdlib.OpenDB(*cfg)
+	}
+	cfg, err := mysql.ParseDSN(dsn)
+	require.NoError(t, err)
+	cfg.DialFunc = n.dial
+	cfg.Logger = &mysql.NopLogger{}
+	connector, err := mysql.NewConnector(cfg)
+	require.NoError(t, err)
+	return sql.OpenDB(connector)
+}
+
+func step(id string, i *machine.Instance) *machine.Row {
+	return &machine.Row{ID: id, InstanceID: i.ID, Name: "A", Type: "ServiceTask", Started: began, Input: []any{}, Status: machine.Running}
+}
+
+// A single statement commits by itself whenever it arrives, even long after its connection was given up.
+func TestADelayedWriteCannotOvertakeItsRetry(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
+		s := joinAs(t, db, "a")
+		i := instance("saga")
+		row := step("r", i)
+		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i, Begun: []*machine.Row{row}}))
+		end := func(result string) error {
+			row.Status = machine.Succeeded
+			row.Ended = began
+			row.Output = result
+			return s.Write(t.Context(), &machine.Batch{Guard: i, Done: []*machine.Row{row}})
+		}
+		result := func() any {
+			log, err := s.Load(t.Context(), i.ID)
+			require.NoError(t, err)
+			return log.Rows[0].Output
+		}
+
+		n.delayWith.Store(new("the delayed result"))
+		require.ErrorIs(t, end("the delayed result"), sagalog.ErrUnanswered)
+		require.Nil(t, result())
+		require.NoError(t, end("the later result"))
+		(<-n.deliver)()
+		assert.Never(t, func() bool { return result() != "the later result" }, 100*time.Millisecond, 20*time.Millisecond)
+	})
+}
+
+func TestAStartAfterTheServerHasClosedTheConnections(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
+		db.SetMaxIdleConns(0)
+		s := joinAs(t, db, "a")
+		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance("before")}))
+		n.closeAll()
+		time.Sleep(20 * time.Millisecond) // no server restarts faster
+		assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance("after")}))
+	})
+}
+
+func TestHeartbeatsPassWritesThatWait(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, _ *network) {
+		db.SetMaxOpenConns(5) // which leaves the store one connection for writes
+		s := join(t, sagalog.Config{DB: db, Node: "a", Lease: 300 * time.Millisecond})
+		locker, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		defer func() { _ = locker.Close() }()
+		lock, unlock := "LOCK TABLES seata_state_machine_inst WRITE", "UNLOCK TABLES"
+		if _, isMySQL := db.Driver().(*mysql.MySQLDriver); !isMySQL {
+			lock, unlock = "BEGIN; LOCK TABLE seata_state_machine_inst", "ROLLBACK"
+		}
+		_, err = locker.ExecContext(t.Context(), lock)
+		require.NoError(t, err)
+		written := make(chan error, 1)
+		go func() {
+			written <- s.Write(t.Context(), &machine.Batch{Guard: instance("other"), Begun: []*machine.Row{step("r", instance("other"))}})
+		}()
+
+		renewals := map[int64]bool{}
+		require.Eventually(t, func() bool {
+			var until int64
+			require.NoError(t, db.QueryRowContext(t.Context(), "SELECT alive_until FROM qiao_saga_node").Scan(&until))
+			renewals[until] = true
+			return len(renewals) > 5
+		}, 20*time.Second, 10*time.Millisecond)
+		assert.Empty(t, written)
+		_, err = locker.ExecContext(t.Context(), unlock)
+		require.NoError(t, err)
+		assert.ErrorIs(t, <-written, sagalog.ErrTaken)
+	})
+}
+
+// No condition explains why the database refuses a value, so the writer has to find the culprit by splitting the group.
+func TestARefusedValueFailsOnlyItsOwnWrite(t *testing.T) {
+	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
+		s := joinAs(t, db, "a")
+		var all sync.WaitGroup
+		for n := range 100 {
+			all.Go(func() {
+				i := instance(fmt.Sprint("saga", n))
+				if n%30 == 7 {
+					i.Started = time.Time{} // which becomes NULL
+					assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Insert: i}), sagalog.ErrValue)
+					return
+				}
+				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i}))
+			})
+		}
+		all.Wait()
+		assert.Len(t, interrupted(t, s), 96)
+	})
+}
+
+// The rows of a group share statements. Each must still get its own values, whatever bytes those have.
+func TestAGroupKeepsItsValuesApart(t *testing.T) {
+	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
+		s := joinAs(t, db, "a")
+		var all sync.WaitGroup
+		for n := range 100 {
+			all.Go(func() {
+				i := instance(fmt.Sprintf(`saga %d ' " \ ? 桥`, n))
+				rows := []*machine.Row{step("first", i), step("second", i)}
+				end := func(r *machine.Row) []*machine.Row {
+					r.Status = machine.Succeeded
+					r.Ended = began.Add(time.Duration(n) * time.Second)
+					r.Output = fmt.Sprint(i.ID, r.ID, "\x00 \u2028 𝄞")
+					if n%2 == 0 {
+						r.Failure = failure()
+					}
+					return []*machine.Row{r}
+				}
+				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i, Begun: rows[:1]}))
+				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(rows[0]), Begun: rows[1:]}))
+				assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Begun: []*machine.Row{step("first", i)}}), sagalog.ErrExists)
+				assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(step("unknown", i))}), sagalog.ErrNotFound)
+				i.Live = false
+				i.Status = machine.Succeeded
+				i.Ended = rows[0].Ended
+				i.EndParams = map[string]any{"n": int64(n)}
+				i.Failure = rows[0].Failure
+				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: i, Done: end(rows[1])}))
+				log, err := s.Load(t.Context(), i.ID)
+				if assert.NoError(t, err) {
+					assert.Equal(t, &machine.Log{Instance: i, Rows: rows}, log)
+				}
+			})
+		}
+		all.Wait()
+		assert.Empty(t, interrupted(t, s))
+	})
+}
