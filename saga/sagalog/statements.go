@@ -114,11 +114,7 @@ const maxRows = 64
 
 // rowsPerStatement returns how many of the changes, which have one kind, the next statement takes.
 func (s *SQL) rowsPerStatement(changes []change) int {
-	kind := changes[0].kind
-	switch {
-	case kind == dropOverflow || kind == disown: // these have no primary key
-		return 1
-	case s.dialect == sqlite && !templates[kind].inserts(): // it has no round trips to save
+	if kind := changes[0].kind; kind == dropOverflow || kind == disown { // their keys are not primary keys
 		return 1
 	}
 	bytes := 0

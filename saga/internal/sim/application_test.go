@@ -19,9 +19,11 @@ type script struct {
 
 // action has one of Step, Sleep, Await, Group and Nested.
 type action struct {
-	Step  string        `json:",omitempty"`
-	Sleep time.Duration `json:",omitempty"`
-	Await string        `json:",omitempty"`
+	Step string `json:",omitempty"`
+	// Retried gives the step a retry policy. Optional makes the function ignore its error.
+	Retried, Optional bool          `json:",omitempty"`
+	Sleep             time.Duration `json:",omitempty"`
+	Await             string        `json:",omitempty"`
 	// Within is the time-out of Await.
 	Within time.Duration `json:",omitempty"`
 	Group  [][]action    `json:",omitempty"`
@@ -30,6 +32,8 @@ type action struct {
 
 func (a action) String() string {
 	switch {
+	case a.Retried || a.Optional:
+		return fmt.Sprintf("%s(retried %v, optional %v)", a.Step, a.Retried, a.Optional)
 	case a.Step != "":
 		return a.Step
 	case a.Sleep != 0:
@@ -57,9 +61,16 @@ func (p *process) play(c *saga.Context, s script) (int, error) {
 func (p *process) act(c *saga.Context, s script, a action) (err error) {
 	switch {
 	case a.Step != "":
-		_, err = saga.Step(c, a.Step,
-			func(ctx context.Context) (string, error) { return a.Step, p.do(ctx, s.Key, a.Step) },
-			func(ctx context.Context, _ string) error { return p.undo(ctx, s.Key, a.Step) })
+		do := func(ctx context.Context) (string, error) { return a.Step, p.do(ctx, s.Key, a.Step) }
+		undo := func(ctx context.Context, _ string) error { return p.undo(ctx, s.Key, a.Step) }
+		if a.Retried {
+			_, err = saga.StepWithRetry(c, a.Step, saga.RetryPolicy{MaxAttempts: 3, FirstDelay: 2 * time.Second}, do, undo)
+		} else {
+			_, err = saga.Step(c, a.Step, do, undo)
+		}
+		if a.Optional {
+			return nil
+		}
 		if s.Halts {
 			return saga.Halt(err)
 		}
@@ -147,6 +158,9 @@ func (p *process) install(ctx context.Context) error {
 		}
 		flow := saga.Code(name, version, p.play)
 		flow.Timeout = plan.flowTimeouts[n]
+		if plan.preset2 {
+			flow.OnUnreadSignal = p.handleUnread
+		}
 		p.flows[name] = flow
 		if err := p.engine.Register(ctx, flow); err != nil {
 			return err

@@ -37,8 +37,46 @@ func (w *world) restless() string {
 		if !ended && !waits {
 			return fmt.Sprintf("%s is %v in the log, and %v at the coordinator", o.key, i, t.status)
 		}
+		if ended && w.plan.preset2 && w.looseEnd(o) != "" {
+			return fmt.Sprintf("%s has ended, and has %s", o.key, w.looseEnd(o))
+		}
 	}
 	return ""
+}
+
+// looseEnd describes what an ended saga in code must not leave behind under preset 2, or returns "".
+func (w *world) looseEnd(o *order) string {
+	if o.script == nil {
+		return ""
+	}
+	for _, s := range o.signals {
+		delivered := slices.ContainsFunc(o.root.rows, func(r *row) bool {
+			return r.kind == history.Wait && r.name == s.name && r.status == machine.Succeeded
+		})
+		if !s.acknowledged.IsZero() && !delivered && !s.handled {
+			return "lost the acknowledged signal " + s.name
+		}
+	}
+	failed := o.root.failedSteps()
+	for _, e := range o.books {
+		if e.done && !e.undone && slices.Contains(failed, e.step) {
+			return "not undone its step in doubt, " + e.step
+		}
+	}
+	return ""
+}
+
+// failedSteps returns the names of the steps that have failed in an instance, or in one that is nested in it.
+func (i *instance) failedSteps() (names []string) {
+	for _, r := range i.rows {
+		switch {
+		case r.nested != nil:
+			names = append(names, r.nested.failedSteps()...)
+		case r.isStep() && r.status != machine.Succeeded:
+			names = append(names, r.name)
+		}
+	}
+	return names
 }
 
 func isRetriedRollback(s protocol.GlobalStatus) bool {
@@ -163,6 +201,12 @@ func (w *world) checkBooks(o *order) {
 	}
 	if o.root.succeeded() {
 		want = slices.Sorted(slices.Values(o.steps))
+		for _, step := range o.root.failedSteps() {
+			if slices.Contains(o.optional, step) {
+				w.saw("a saga succeeds in spite of a failed step")
+				want = slices.DeleteFunc(want, func(other string) bool { return other == step })
+			}
+		}
 		w.saw("a success of " + o.kind)
 	} else {
 		w.saw("a rollback of " + o.kind)

@@ -38,6 +38,8 @@
 //   - The log, the coordinator, its history and the services agree on how it has ended.
 //   - No step begins after a rollback was accepted, and any replica accepts one.
 //   - No saga gives up before its deadline without a cause, no timer fires early, and no signal is lost.
+//   - In the third of the worlds that has preset 2, every acknowledged signal is delivered or handled as unread, and a
+//     failed step whose error the function has ignored is undone.
 //   - A call is in the log before it is made, and only a saga's owner logs its steps.
 //   - After every commit, each running root saga has a row in qiao_saga_owner ("no owner").
 //   - Once the faults stop, that row soon names a live replica that runs the saga ("abandoned saga"). The crowded worlds

@@ -127,7 +127,8 @@ func (w *world) readChanges(p *process) {
 		case "row":
 			r := &row{id: c[2], name: c[3], kind: history.Kind(c[4]), status: machine.Status(c[5]), undoes: c[6], repeats: c[7], due: dueIn(c[8])}
 			w.rowChanged(p, w.instances[id], r)
-			if r.kind != history.Signal {
+			// Any replica may store a signal, and may undo a step in doubt after its saga has succeeded.
+			if r.kind != history.Signal && (r.undoes == "" || !w.instances[id].succeeded()) {
 				defer w.checkOwner(p, w.instances[id])
 			}
 		}
@@ -203,7 +204,7 @@ func (w *world) ownerChanged(p *process, id, node string) {
 	case machine.UndoRequested, machine.TimedOut:
 		w.checkCause(i.order)
 		w.accept(i.order)
-	case machine.Signalled, machine.Unreported:
+	case machine.Signalled, machine.Unreported, machine.RetryUndo, machine.CheckSignals:
 	default:
 		if i.order.owner != "" && i.order.owner != node && i.live {
 			w.note(p, "gives %s to %.10s", i.name, node)

@@ -29,6 +29,8 @@ type plan struct {
 	// awaitsOwners: after the faults, the world waits until every saga is run by its owner. Other worlds leap to the
 	// next timer at once, which may find a saga in the middle of a takeover.
 	awaitsOwners bool
+	// preset2: the engines have preset 2 and a handler for unread signals, and some steps are retried or optional.
+	preset2 bool
 }
 
 func (w *world) drawPlan(seed uint64) {
@@ -44,6 +46,7 @@ func (w *world) drawPlan(seed uint64) {
 		sticky:         w.chance(0.3),
 		lostAnswers:    pick(s, 0, 0, 0.005, 0.03),
 		awaitsOwners:   isCrowded(seed) || seed%4 == 3,
+		preset2:        seed%3 == 2,
 	}
 	if w.plan.machines[0].name == "trip" {
 		w.plan.machines = append(w.plan.machines, flight)
@@ -69,8 +72,10 @@ type order struct {
 	script  *script
 	timeout time.Duration
 	// steps are those of a success.
-	steps   []string
-	signals []*signal
+	steps []string
+	// optional are those of the steps that may fail in a success. They must then be undone.
+	optional []string
+	signals  []*signal
 	// The probabilities of faults in its calls.
 	stepFailures, undoFailures, slowCalls float64
 
@@ -103,6 +108,8 @@ type signal struct {
 	// withheld: it is never sent.
 	withheld     bool
 	acknowledged time.Time
+	// handled: OnUnreadSignal has succeeded for it.
+	handled bool
 }
 
 func (o *order) signal(name string) *signal {
@@ -167,6 +174,13 @@ func (w *world) drawActions(o *order, n, depth int, outermost bool) (actions []a
 			a = o.newStep()
 		}
 		actions = append(actions, a)
+		if w.plan.preset2 && w.chance(0.6) {
+			a = o.newStep()
+			a.Optional = true
+			a.Retried = w.chance(0.5)
+			o.optional = append(o.optional, a.Step)
+			actions = append(actions, a)
+		}
 	}
 	return actions
 }

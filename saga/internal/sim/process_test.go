@@ -150,8 +150,11 @@ func (p *process) serve(db *sql.DB) error {
 		return err
 	}
 	defer func() { _ = store.Close() }()
-	p.engine, err = saga.Open(ctx, saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger,
-		Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches})
+	cfg := saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger, Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches}
+	if w.plan.preset2 {
+		cfg.Preset = 2
+	}
+	p.engine, err = saga.Open(ctx, cfg)
 	if err != nil {
 		return err
 	}

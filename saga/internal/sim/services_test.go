@@ -39,8 +39,11 @@ func (p *process) do(ctx context.Context, key, step string) error {
 		if i := w.instances[call.Instance]; i == nil || i.row(id) == nil {
 			w.fail("unlogged call", "%s calls %s, which is not in the log", key, step)
 		}
+		if call.Attempt > 1 && o.script != nil {
+			w.saw("a step in code is retried")
+		}
 		e := o.entry(call.Key, step)
-		fails := w.faulty(o.stepFailures)
+		fails := w.faulty(o.stepFailures) || slices.Contains(o.optional, step) && w.faulty(0.7)
 		if e.undone || fails && !e.done && w.chance(0.5) {
 			o.failed = true
 			return errRefused
@@ -64,6 +67,19 @@ func (p *process) undo(ctx context.Context, key, step string) error {
 			return errFailed
 		}
 		o.entry(call.Compensates, step).undone = true
+		return nil
+	})
+}
+
+// handleUnread is the OnUnreadSignal of every flow.
+func (p *process) handleUnread(ctx context.Context, s saga.UnreadSignal) error {
+	w := p.world
+	return p.callService(ctx, s.BusinessKey, "handle "+s.Name, func(o *order) error {
+		if w.faulty(o.undoFailures) {
+			return errFailed
+		}
+		w.saw("an unread signal is handled")
+		o.signal(s.Name).handled = true
 		return nil
 	})
 }

@@ -56,6 +56,7 @@ var situations = []string{
 	"a kill", "a freeze", "a deploy", "an outage of the log", "an outage of the coordinator", "a signal is delivered", "a timer fires",
 	"a saga changes its node", "a running saga's rollback is accepted", "a saga times out after more than a month",
 	"the coordinator times out early", "a compensation reuses its row", "a saga waits after Forward",
+	"a step in code is retried", "a saga succeeds in spite of a failed step", "an unread signal is handled",
 	"a crowd", "a connection stalls", "the winner of a race fails",
 	"a success of loan", "a rollback of loan", "a success of trip", "a rollback of trip", "a success of basket", "a rollback of basket",
 }
