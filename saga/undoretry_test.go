@@ -1,0 +1,331 @@
+package saga_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/machine"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+	"github.com/qiao-tx/qiao/server/servertest"
+)
+
+const inDoubtWarning = "failed with an unknown outcome and was not undone"
+
+// chargeOrInvoice succeeds even if its first step fails.
+func (d *deployment) chargeOrInvoice() *textFlow {
+	return saga.Code("pay", "1", func(c *saga.Context, _ string) (string, error) {
+		if _, err := saga.Step(c, "charge", d.action("charge"), d.undo("refund")); err == nil {
+			return "charged", nil
+		}
+		_, err := saga.Step(c, "invoice", d.action("invoice"), d.undo("void"))
+		return "invoiced", err
+	})
+}
+
+func TestAStepInDoubtAtASuccess(t *testing.T) {
+	for name, test := range map[string]struct {
+		preset           int
+		answer           error
+		reports, refunds int
+	}{
+		"no preset":         {0, errDown, 1, 0},
+		"preset 1":          {1, errDown, 1, 0},
+		"preset 2":          {2, errDown, 0, 1},
+		"NotDone":           {0, saga.NotDone(errRefused), 0, 0},
+		"NotDone, preset 2": {2, saga.NotDone(errRefused), 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onLocalStores(t, func(t *testing.T, d *deployment) {
+				d.config.Preset = test.preset
+				d.answer(map[string][]error{"charge": {test.answer}})
+				flow := d.chargeOrInvoice()
+				a := d.open("a", flow)
+				id := a.begin(flow, "")
+				a.succeeds(flow, id, "invoiced")
+				assert.Len(t, d.callsOf("refund"), test.refunds)
+				assert.Empty(t, d.callsOf("void"))
+				assert.Equal(t, test.reports, d.logged.count(inDoubtWarning))
+				listed := a.list(saga.Filter{InDoubt: true})
+				require.Len(t, listed, test.reports)
+				for _, s := range listed {
+					assert.Equal(t, []string{"charge"}, s.StepsInDoubt)
+				}
+
+				_, err := a.Compensate(t.Context(), id, nil)
+				require.NoError(t, err)
+				assert.Len(t, d.callsOf("refund"), test.reports+test.refunds, "a step in doubt is undone once")
+				assert.Len(t, d.callsOf("void"), 1)
+			})
+		})
+	}
+}
+
+func TestAStepInDoubtFollowsThePresetOfTheClient(t *testing.T) {
+	address := servertest.Start(t)
+	for name, test := range map[string]struct {
+		client                client.Config
+		enginePreset, refunds int
+	}{
+		"preset 2":             {client.Config{Preset: 2}, 0, 1},
+		"without SettledSagas": {client.Config{Preset: 2, Without: client.SettledSagas}, 0, 0},
+		"preset 1":             {client.Config{Preset: 1}, 0, 0},
+		"the engine overrides": {client.Config{Preset: 2}, 1, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			test.client.Addresses = []string{address}
+			test.client.ApplicationID = "shop"
+			test.client.Logger = quiet()
+			c, err := client.Open(t.Context(), test.client)
+			require.NoError(t, err)
+			t.Cleanup(func() { require.NoError(t, c.Close(context.Background())) })
+			d := &deployment{fleet: &fleet{t: t}, memory: sagalog.NewMemory(), config: saga.Config{Coordinator: c.Saga(), Preset: test.enginePreset}}
+			d.answer(map[string][]error{"charge": outage(1)})
+			flow := d.chargeOrInvoice()
+			a := d.open("a", flow)
+			a.succeeds(flow, a.begin(flow, ""), "invoiced")
+			assert.Len(t, d.callsOf("refund"), test.refunds)
+		})
+	}
+}
+
+func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
+	for _, test := range []struct{ nested, coordinated bool }{{false, false}, {true, false}, {false, true}, {true, true}} {
+		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
+			onSQLite(t, func(t *testing.T, d *deployment) {
+				d.config.Preset = 2
+				d.coordinated = test.coordinated
+				d.answer(map[string][]error{"charge": outage(1), "refund": outage(2)})
+				inner := d.chargeOrInvoice()
+				outer := saga.Code("outer", "1", inner.Call)
+				flow := inner
+				if test.nested {
+					flow = outer
+				}
+				a := d.open("a", inner, outer)
+				id := a.begin(flow, "")
+				a.succeeds(flow, id, "invoiced")
+				listed := a.list(saga.Filter{InDoubt: true})
+				require.Len(t, listed, 1)
+				assert.True(t, listed[0].Retrying)
+				assert.Contains(t, listed[0].UndoFailure, errDown.Error())
+
+				a.kill()
+				b := d.open("b", inner, outer)
+				elapse(time.Minute)
+				assert.Equal(t, []string{"charge", "invoice", "refund", "refund", "refund"}, d.called())
+				refunds := d.callsOf("refund")
+				assert.Equal(t, refunds[0].Call, refunds[len(refunds)-1].Call)
+				assert.Empty(t, b.list(saga.Filter{InDoubt: true}))
+				assert.Zero(t, d.ownerRows())
+				b.succeeds(flow, id, "invoiced")
+			})
+		})
+	}
+}
+
+// chargeAndShip does the same as the fleet's state machine.
+func (d *deployment) chargeAndShip() *textFlow {
+	return saga.Code("deliver", "1", func(c *saga.Context, _ string) (string, error) {
+		if _, err := saga.Step(c, "charge", d.action("charge"), d.undo("refund")); err != nil {
+			return "", err
+		}
+		_, err := saga.Step(c, "ship", d.action("ship"), d.undo("recall"))
+		return "shipped", err
+	})
+}
+
+// undoneOrder runs an order as "code" or as a "machine", and then undoes it. It returns the saga after one attempt.
+func (n *instance) undoneOrder(engine string, flow *textFlow) *saga.Saga {
+	t := n.d.t
+	var id string
+	if engine == "machine" {
+		s, err := n.Start(t.Context(), "order", nil, saga.StartOptions{})
+		require.NoError(t, err)
+		id = s.ID
+	} else {
+		id = n.begin(flow, "")
+	}
+	s, err := n.Wait(t.Context(), id)
+	require.NoError(t, err)
+	if s.Compensation == "" {
+		s, err = n.Compensate(t.Context(), id, nil)
+		require.NoError(t, err)
+	}
+	return s
+}
+
+func TestWhichFailedUndosAreRetried(t *testing.T) {
+	for name, test := range map[string]struct {
+		config                          saga.Config
+		coordinated, shipFails, retried bool
+	}{
+		"failure":                              {shipFails: true},
+		"success":                              {},
+		"failure, preset 2":                    {config: saga.Config{Preset: 2}, shipFails: true, retried: true},
+		"success, preset 2":                    {config: saga.Config{Preset: 2}, retried: true},
+		"failure, preset 2, CompensateOnce":    {config: saga.Config{Preset: 2, CompensateOnce: true}, shipFails: true, retried: true},
+		"success, preset 2, CompensateOnce":    {config: saga.Config{Preset: 2, CompensateOnce: true}},
+		"success, coordinator":                 {coordinated: true, retried: true},
+		"success, coordinator, CompensateOnce": {config: saga.Config{CompensateOnce: true}, coordinated: true},
+		"failure, coordinator, preset 2":       {config: saga.Config{Preset: 2}, coordinated: true, shipFails: true}, // left to the coordinator
+	} {
+		for _, engine := range []string{"code", "machine"} {
+			t.Run(name+"/"+engine, func(t *testing.T) {
+				onSQLite(t, func(t *testing.T, d *deployment) {
+					d.config = test.config
+					d.coordinated = test.coordinated
+					answers := map[string][]error{"refund": outage(2)}
+					if test.shipFails {
+						answers["ship"] = outage(1)
+					}
+					d.answer(answers)
+					flow := d.chargeAndShip()
+					a := d.open("a", flow)
+					id := a.undoneOrder(engine, flow).ID
+					elapse(2 * time.Second)
+					listed := a.summary(id)
+					assert.Equal(t, sagalog.StateUndoFailed, listed.State)
+					assert.Equal(t, test.retried, listed.Retrying)
+					assert.Contains(t, listed.UndoFailure, errDown.Error())
+
+					a.kill()
+					b := d.open("b", flow)
+					elapse(100 * time.Second)
+					state, refunds := sagalog.StateUndoFailed, 1
+					if test.retried {
+						state, refunds = sagalog.StateUndone, 3
+					}
+					assert.Equal(t, state, b.summary(id).State)
+					assert.Len(t, d.callsOf("refund"), refunds)
+					assert.Len(t, d.callsOf("recall"), 1)
+					assert.Zero(t, d.ownerRows())
+				})
+			})
+		}
+	}
+}
+
+func TestStopRetries(t *testing.T) {
+	for _, kind := range []string{"code", "machine", "step in doubt"} {
+		for _, coordinated := range []bool{false, true} {
+			t.Run(fmt.Sprint(kind, "/coordinated=", coordinated), func(t *testing.T) {
+				onSQLite(t, func(t *testing.T, d *deployment) {
+					d.config.Preset = 2
+					d.coordinated = coordinated
+					const attemptTime = 3 * time.Second
+					retrying := make(chan struct{})
+					d.during = func(name string) error {
+						if name == "refund" && len(d.callsOf(name)) == 2 {
+							close(retrying)
+							time.Sleep(attemptTime)
+						}
+						if name == "refund" || name == "charge" && kind == "step in doubt" {
+							return errDown
+						}
+						return nil
+					}
+					order, pay := d.chargeAndShip(), d.chargeOrInvoice()
+					a, operator := d.open("a", order, pay), d.open("b", order, pay)
+					var id string
+					if kind == "step in doubt" {
+						id = a.begin(pay, "")
+					} else {
+						id = a.undoneOrder(kind, order).ID
+					}
+					select {
+					case <-retrying:
+					case <-time.After(time.Minute):
+						require.FailNow(t, "the undo is not retried")
+					}
+					began := time.Now()
+					stopped, err := operator.StopRetries(t.Context(), id)
+					require.NoError(t, err)
+					assert.True(t, stopped)
+					assert.GreaterOrEqual(t, time.Since(began), attemptTime, "it waits for the attempt")
+					refunds := len(d.callsOf("refund"))
+					elapse(80 * time.Second)
+					assert.Len(t, d.callsOf("refund"), refunds)
+					assert.False(t, a.summary(id).Retrying)
+					stopped, err = operator.StopRetries(t.Context(), id)
+					require.NoError(t, err)
+					assert.False(t, stopped)
+
+					_, err = a.Compensate(t.Context(), id, nil)
+					require.NoError(t, err)
+					assert.True(t, a.summary(id).Retrying, "a failed Compensate starts the retries again")
+				})
+			})
+		}
+	}
+}
+
+func TestStopRetriesRefuses(t *testing.T) {
+	onLocalStores(t, func(t *testing.T, d *deployment) {
+		_, err := d.open("a").StopRetries(t.Context(), "unknown")
+		assert.ErrorIs(t, err, sagalog.ErrNotFound)
+	})
+	onSQLite(t, func(t *testing.T, d *deployment) {
+		d.coordinated = true
+		d.answer(map[string][]error{"ship": outage(1), "refund": outage(1)})
+		flow := d.chargeAndShip()
+		a := d.open("a", flow)
+		_, err := a.StopRetries(t.Context(), a.undoneOrder("code", flow).ID)
+		assert.ErrorIs(t, err, sagalog.ErrCoordinatorRetries)
+	})
+}
+
+func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
+	for name, test := range map[string]struct {
+		config             saga.Config
+		patience           time.Duration
+		local              bool
+		running, requested bool
+	}{
+		"the context ends first":           {patience: time.Second, requested: true},
+		"the context ends, on the replica": {patience: time.Second, local: true, requested: true},
+		"after ten seconds":                {patience: time.Minute, running: true, requested: true},
+		"after ten seconds, preset 2":      {config: saga.Config{Preset: 2}, patience: time.Minute, requested: true},
+		"CompensateOnce":                   {config: saga.Config{CompensateOnce: true}, patience: time.Minute, running: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onSQLite(t, func(t *testing.T, d *deployment) {
+				d.config = test.config
+				d.during = func(name string) error {
+					if name == "charge" {
+						time.Sleep(20 * time.Second)
+					}
+					return nil
+				}
+				flow := d.chargeAndShip()
+				a, caller := d.open("a", flow), d.open("b", flow)
+				if test.local {
+					caller = a
+				}
+				id := a.begin(flow, "")
+				elapse(time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), test.patience)
+				defer cancel()
+				_, err := caller.Compensate(ctx, id, nil)
+				assert.Equal(t, test.running, errors.Is(err, saga.ErrRunning), "%v", err)
+				assert.Equal(t, test.requested, errors.Is(err, saga.ErrUndoRequested), "%v", err)
+				assert.Equal(t, ctx.Err() != nil, errors.Is(err, context.DeadlineExceeded), "%v", err)
+				if test.requested {
+					assert.Equal(t, machine.Succeeded, a.fails(flow, id).Compensation)
+					assert.Equal(t, []string{"charge", "refund"}, d.called())
+					return
+				}
+				assert.Equal(t, 1, d.ownerRows(), "no request is stored")
+				elapse(time.Minute)
+				a.succeeds(flow, id, "shipped")
+			})
+		})
+	}
+}
