@@ -306,3 +306,19 @@ func TestSignalByKeyRacesWithTheStart(t *testing.T) {
 		})
 	})
 }
+
+func TestSignalByKeyRacesWithAStateMachine(t *testing.T) {
+	onLocalStores(t, func(t *testing.T, d *deployment) {
+		a := d.open("a")
+		var started *saga.Saga
+		err := d.signalAround(func() {
+			var err error
+			started, err = a.Start(t.Context(), "order", nil, saga.StartOptions{BusinessKey: "k"})
+			require.NoError(t, err)
+		})
+		assert.ErrorContains(t, err, "a state machine takes no signals")
+		log, err := a.log().Load(t.Context(), started.ID)
+		require.NoError(t, err)
+		assert.Len(t, log.Rows, 2, "the log of a state machine has only its states")
+	})
+}

@@ -54,6 +54,12 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 		return "", nil
 	}
 	if err == nil {
+		_, err = e.receiverOf(ctx, log.Instance)
+	}
+	if errors.Is(err, errMachineSignal) {
+		return "", err
+	}
+	if err == nil {
 		err = e.passOn(log.Instance, []*machine.Row{row}, func(b *machine.Batch) error { return e.Store.Write(ctx, b) })
 	}
 	if err != nil {

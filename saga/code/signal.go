@@ -68,14 +68,23 @@ func newSignal(name string, payload any, o SignalOptions) (*machine.Row, error) 
 		Started: now.UTC().Truncate(time.Millisecond), Status: machine.Running, Input: text}, nil
 }
 
+var errMachineSignal = errors.New("a state machine takes no signals")
+
+// receiverOf returns the definition of an instance, or errMachineSignal if it is not a saga in code.
+func (e *Engine) receiverOf(ctx context.Context, i *machine.Instance) (sagalog.Definition, error) {
+	d, err := e.DefinitionOf(ctx, i)
+	if err == nil && d.Type != sagalog.Code {
+		return d, errMachineSignal
+	}
+	return d, err
+}
+
 // send stores a signal for a saga that has started.
 func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row, o SignalOptions) error {
-	d, err := e.DefinitionOf(ctx, i)
+	d, err := e.receiverOf(ctx, i)
 	switch {
 	case err != nil:
 		return err
-	case d.Type != sagalog.Code:
-		return errors.New("a state machine takes no signals")
 	case refusesSignals(i) && o.Key == "":
 		return ErrEnded
 	case refusesSignals(i):
