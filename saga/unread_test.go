@@ -322,3 +322,51 @@ func TestSignalByKeyRacesWithAStateMachine(t *testing.T) {
 		assert.Len(t, log.Rows, 2, "the log of a state machine has only its states")
 	})
 }
+
+// failingEnd is a store that loses its connection when a saga is about to end.
+type failingEnd struct{ sagalog.Store }
+
+func (s failingEnd) Write(ctx context.Context, b *machine.Batch) error {
+	if b.Finish != nil {
+		return errDown
+	}
+	return s.Store.Write(ctx, b)
+}
+
+func TestUnreadSignalsAfterACrashBetweenAFailedUndoAndTheEnd(t *testing.T) {
+	onLocalStores(t, func(t *testing.T, d *deployment) {
+		d.answer(map[string][]error{"refund": outage(1)})
+		flow := d.handleUnread(saga.Code("fail", "1", func(c *saga.Context, _ string) (string, error) {
+			_, _ = saga.Step(c, "charge", d.action("charge"), d.undo("refund"))
+			c.Sleep(time.Second)
+			return "", errRefused
+		}))
+		a := d.open("a")
+		crashing := openEngine(t, saga.Config{Store: failingEnd{a.log()}, Logger: quiet()})
+		require.NoError(t, crashing.Register(t.Context(), flow))
+		s, err := flow.Start(t.Context(), crashing, "", saga.StartOptions{BusinessKey: "k"})
+		require.NoError(t, err)
+		a.pay("k", 1, "")
+		elapse(2 * time.Second)
+		stop(t, crashing)
+		a.kill()
+
+		d.open("b", flow).fails(flow, s.ID)
+		elapse(20 * time.Second)
+		assert.Equal(t, []string{"charge", "refund", "refund", "unread k 1"}, d.called())
+	})
+}
+
+func TestRetriesOfAnUndoDoNotRepeatTheWarningOfAnUnreadSignal(t *testing.T) {
+	onSQLite(t, func(t *testing.T, d *deployment) {
+		d.config.Preset = 2
+		d.answer(map[string][]error{"ship": outage(1), "refund": outage(3)})
+		flow := d.chargeAndShip()
+		a := d.open("a", flow)
+		a.pay("k", 1, "")
+		id := a.begin(flow, "k")
+		elapse(90 * time.Second)
+		assert.Equal(t, sagalog.StateUndone, a.summary(id).State)
+		assert.Equal(t, 1, d.logged.count(unreadWarning))
+	})
+}

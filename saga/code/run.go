@@ -83,7 +83,10 @@ func (e *Engine) newRun(p *Program, i *machine.Instance, rows []*machine.Row) *r
 		open: map[string]*command{}, all: map[string]*command{}, results: make(chan completion), undoing: i.Compensation != "",
 		deadline: time.Now().Add(p.Timeout), warned: map[string]bool{}, inbox: map[string][]*machine.Row{}}
 	r.timeout = p.Timeout
-	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool { return row.IsCompensation() && row.Status == machine.Failed })
+	r.endedBefore = slices.ContainsFunc(rows, func(row *machine.Row) bool {
+		// A crash can come between the failure and the end, so the row alone does not prove that the saga has ended.
+		return row.IsCompensation() && row.Status == machine.Failed && !i.Ended.Before(row.Ended)
+	})
 	r.markReplayed = sync.OnceFunc(func() { close(r.replayed) })
 	at, _ := i.StartParams[codeTime].(int64)
 	r.now = time.UnixMilli(at).UTC()
