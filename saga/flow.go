@@ -78,7 +78,8 @@ func Step[T any](c *Context, name string, do func(ctx context.Context) (T, error
 // the function sees only the outcome of the last. The count of attempts and the time of the next one are in the log, so
 // they survive a restart. An error that is wrapped with [Permanent] ends the retries.
 //
-// If the step fails for good, it is in doubt unless every attempt has returned an error from [NotDone].
+// If the step fails for good, it is in doubt unless every attempt has returned an error from [NotDone]. It is also in
+// doubt if the saga has restarted between two attempts, or is undone during a back-off.
 func StepWithRetry[T any](c *Context, name string, policy RetryPolicy, do func(ctx context.Context) (T, error), undo func(ctx context.Context, result T) error) (T, error) {
 	return code.StepWithRetry(c, name, policy, do, undo)
 }

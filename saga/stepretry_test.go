@@ -3,6 +3,7 @@ package saga_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -180,5 +181,15 @@ func TestAResultIsLoggedWhileTheFunctionBlocks(t *testing.T) {
 		assert.Equal(t, machine.Succeeded, s.States[0].Status)
 		a.succeeds(flow, id, "shipped")
 		assert.Equal(t, []string{"charge"}, d.called())
+	})
+}
+
+// The message of the last error is logged with the back-off, and may contain bytes that a database refuses in a text.
+func TestStepWithRetryLogsAnyErrorMessage(t *testing.T) {
+	onAllStores(t, func(t *testing.T, d *deployment) {
+		d.answer(map[string][]error{"charge": {errors.New("\x00\xff😀" + strings.Repeat("桥", 30_000))}})
+		flow := d.retriedCharge(saga.RetryPolicy{FirstDelay: time.Millisecond})
+		a := d.open("a", flow)
+		a.succeeds(flow, a.begin(flow, ""), "paid")
 	})
 }

@@ -104,12 +104,13 @@ func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
 				d.coordinated = test.coordinated
 				d.answer(map[string][]error{"charge": outage(1), "refund": outage(2)})
 				inner := d.chargeOrInvoice()
-				outer := saga.Code("outer", "1", inner.Call)
+				middle := saga.Code("middle", "1", inner.Call)
+				outer := saga.Code("outer", "1", middle.Call)
 				flow := inner
 				if test.nested {
 					flow = outer
 				}
-				a := d.open("a", inner, outer)
+				a := d.open("a", inner, middle, outer)
 				id := a.begin(flow, "")
 				a.succeeds(flow, id, "invoiced")
 				listed := a.list(saga.Filter{InDoubt: true})
@@ -118,7 +119,7 @@ func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
 				assert.Contains(t, listed[0].UndoFailure, errDown.Error())
 
 				a.kill()
-				b := d.open("b", inner, outer)
+				b := d.open("b", inner, middle, outer)
 				elapse(time.Minute)
 				assert.Equal(t, []string{"charge", "invoice", "refund", "refund", "refund"}, d.called())
 				refunds := d.callsOf("refund")
