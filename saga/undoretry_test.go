@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -329,4 +330,63 @@ func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The undo of a step in doubt runs without an owner, so the replicas have to notice each other's attempts in the log.
+func TestReplicasDoNotJoinASlowUndoOfAStepInDoubt(t *testing.T) {
+	for _, slowAttempt := range []int{2, machine.MaxAttemptRows + 2} { // the second reuses a row
+		t.Run(fmt.Sprint("attempt ", slowAttempt), func(t *testing.T) {
+			onSQLite(t, func(t *testing.T, d *deployment) {
+				d.config.Preset = 2
+				var slowEnded atomic.Bool
+				d.during = func(name string) error {
+					if name == "invoice" {
+						return nil
+					}
+					if name == "refund" && len(d.callsOf(name)) == slowAttempt {
+						time.Sleep(time.Minute)
+						slowEnded.Store(true)
+					}
+					return errDown
+				}
+				flow := d.chargeOrInvoice()
+				a := d.open("a", flow)
+				elapse(time.Second)
+				d.open("b", flow)
+				id := a.begin(flow, "")
+				for began := time.Now(); len(d.callsOf("refund")) < slowAttempt; elapse(time.Second) {
+					require.Less(t, time.Since(began), 10*time.Minute, "the undo is not retried")
+				}
+				_, err := a.StopRetries(t.Context(), id)
+				require.NoError(t, err)
+				assert.True(t, slowEnded.Load(), "StopRetries waits for the attempt")
+				assert.Len(t, d.callsOf("refund"), slowAttempt)
+				elapse(time.Minute)
+			})
+		})
+	}
+}
+
+func TestTheUndoOfAStepInDoubtIsRetriedAfterACrashDuringAnAttempt(t *testing.T) {
+	onSQLite(t, func(t *testing.T, d *deployment) {
+		d.config = saga.Config{Preset: 2, InvokeTimeout: 40 * time.Second}
+		d.during = func(name string) error {
+			if n := len(d.callsOf(name)); name == "refund" && n == 2 {
+				time.Sleep(20 * time.Second)
+			} else if name != "invoice" && n == 1 {
+				return errDown
+			}
+			return nil
+		}
+		flow := d.chargeOrInvoice()
+		a := d.open("a", flow)
+		a.begin(flow, "")
+		elapse(20 * time.Second)
+		require.Len(t, d.callsOf("refund"), 2)
+		a.kill()
+		b := d.open("b", flow)
+		elapse(time.Minute)
+		assert.Len(t, d.callsOf("refund"), 3)
+		assert.Empty(t, b.list(saga.Filter{InDoubt: true}))
+	})
 }

@@ -3,7 +3,9 @@ package code
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/qiao-tx/qiao/saga/driver"
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -77,6 +79,9 @@ func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error
 			return nil, nil, nil
 		}
 		r := e.newRun(e.defined(d), log.Instance, log.Rows)
+		if r.undoInProgress() {
+			return nil, nil, nil
+		}
 		if err := r.findRoot(life); err != nil {
 			return nil, nil, err
 		}
@@ -87,6 +92,26 @@ func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error
 		return nil, nil, err
 	})
 	return err
+}
+
+// keyAttemptAt is the key in the input of a reused undo row that holds the start of its present attempt, in milliseconds
+// since 1970. The row's own start stays that of its first attempt.
+const keyAttemptAt = "attemptAt"
+
+// undoInProgress reports whether another node may still be calling the undo of a step in doubt. A second attempt would
+// finish the same row, and StopRetries would then no longer wait for the first. After InvokeTimeout that node counts as dead.
+func (r *run) undoInProgress() bool {
+	return slices.ContainsFunc(r.h.InDoubt(), func(step *machine.Row) bool {
+		undo := r.h.Undo(step)
+		if undo == nil || undo.Finished() {
+			return false
+		}
+		began := undo.Started
+		if ms, reused := entry[int64](undo.Input, keyAttemptAt); reused {
+			began = time.UnixMilli(ms)
+		}
+		return time.Since(began) < r.InvokeTimeout
+	})
 }
 
 // findRoot gives the run of a nested saga the transaction of the outermost one, when no outer run does that.

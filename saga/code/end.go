@@ -125,6 +125,7 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 		return last, nil
 	case r.h.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
 		reopen(last)
+		last.Input = map[string]any{keyAttemptAt: time.Now().UnixMilli()}
 		return last, r.write(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
 	}
 	row := &machine.Row{ID: r.RowID(), InstanceID: r.inst.ID, Name: cmd.row.Name, Type: cmd.row.Type, ServiceName: r.program.Key(),
