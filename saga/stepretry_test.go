@@ -168,7 +168,7 @@ func TestAResultIsLoggedWhileTheFunctionBlocks(t *testing.T) {
 	onLocalStores(t, func(t *testing.T, d *deployment) {
 		flow := saga.Code("slow", "1", func(c *saga.Context, _ string) (string, error) {
 			_, first := saga.Step(c, "charge", d.action("charge"), nil)
-			time.Sleep(5 * time.Second)
+			time.Sleep(5 * time.Second) // blocks the function, on the fake clock
 			_, second := saga.Step(c, "ship", func(context.Context) (int, error) { return 0, nil }, nil)
 			return "shipped", errors.Join(first, second)
 		})

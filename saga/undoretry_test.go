@@ -227,7 +227,7 @@ func TestStopRetries(t *testing.T) {
 					d.during = func(name string) error {
 						if name == "refund" && len(d.callsOf(name)) == 2 {
 							close(retrying)
-							time.Sleep(attemptTime)
+							time.Sleep(attemptTime) // a slow service, on the fake clock
 						}
 						if name == "refund" || name == "charge" && kind == "step in doubt" {
 							return errDown
@@ -302,7 +302,7 @@ func TestErrorsOfCompensateForARunningSaga(t *testing.T) {
 				d.config = test.config
 				d.during = func(name string) error {
 					if name == "charge" {
-						time.Sleep(20 * time.Second)
+						time.Sleep(20 * time.Second) // a slow service, on the fake clock
 					}
 					return nil
 				}
@@ -344,7 +344,7 @@ func TestReplicasDoNotJoinASlowUndoOfAStepInDoubt(t *testing.T) {
 						return nil
 					}
 					if name == "refund" && len(d.callsOf(name)) == slowAttempt {
-						time.Sleep(time.Minute)
+						time.Sleep(time.Minute) // a slow service, on the fake clock
 						slowEnded.Store(true)
 					}
 					return errDown
@@ -372,7 +372,7 @@ func TestTheUndoOfAStepInDoubtIsRetriedAfterACrashDuringAnAttempt(t *testing.T) 
 		d.config = saga.Config{Preset: 2, InvokeTimeout: 40 * time.Second}
 		d.during = func(name string) error {
 			if n := len(d.callsOf(name)); name == "refund" && n == 2 {
-				time.Sleep(20 * time.Second)
+				time.Sleep(20 * time.Second) // a slow service, on the fake clock
 			} else if name != "invoice" && n == 1 {
 				return errDown
 			}

@@ -63,23 +63,33 @@ func (n *instance) earlySignals() []saga.UnreadSignal {
 	return all
 }
 
+// sale waits for a payment, and ends a second after the wait has expired. If reserves is set, it does not begin to wait
+// before the window has passed, and is in a slow step at that moment.
+func (d *deployment) sale(window time.Duration, reserves bool) *textFlow {
+	reserve := func(context.Context) (int, error) {
+		time.Sleep(time.Second) // a slow service, on the fake clock
+		return 0, nil
+	}
+	return saga.Code("sell", "1", func(c *saga.Context, _ string) (string, error) {
+		if reserves {
+			c.Sleep(window - 100*time.Millisecond)
+			_, _ = saga.Step(c, "reserve", reserve, d.undo("release"))
+		}
+		if _, err := saga.Await[int](c, "paid", window); err != nil {
+			c.Sleep(time.Second)
+			return "", err
+		}
+		return "paid", nil
+	})
+}
+
 // Payments arrive before, at and after the moment when their orders expire or are cancelled.
 func TestNoAcceptedPaymentIsLost(t *testing.T) {
 	const orders, window, step = 45, 5 * time.Second, 100 * time.Millisecond
 	for _, test := range []struct{ cancel, handler bool }{{false, false}, {false, true}, {true, false}, {true, true}} {
 		t.Run(fmt.Sprintf("%+v", test), func(t *testing.T) {
 			onSQLite(t, func(t *testing.T, d *deployment) {
-				flow := saga.Code("sell", "1", func(c *saga.Context, key string) (string, error) {
-					if test.cancel {
-						c.Sleep(window - step)
-						_, _ = saga.Step(c, "reserve", func(context.Context) (int, error) { time.Sleep(10 * step); return 0, nil }, d.undo("release"))
-					}
-					if _, err := saga.Await[int](c, "paid", window); err != nil {
-						c.Sleep(10 * step)
-						return "", err
-					}
-					return "paid", nil
-				})
+				flow := d.sale(window, test.cancel)
 				if test.handler {
 					d.handleUnread(flow)
 				}
@@ -89,12 +99,12 @@ func TestNoAcceptedPaymentIsLost(t *testing.T) {
 				for n := range orders {
 					ids[n] = a.begin(flow, strconv.Itoa(n))
 					senders.Go(func() {
-						time.Sleep(window + time.Duration(n-orders/3)*step)
+						time.Sleep(window + time.Duration(n-orders/3)*step) // each payment comes a little later
 						answers[n] = webhook.Signal(t.Context(), ids[n], "paid", 70, saga.SignalOptions{})
 					})
 					if test.cancel && n > 0 {
 						senders.Go(func() {
-							time.Sleep(window)
+							time.Sleep(window) // all cancellations come at once
 							_, err := support.Compensate(t.Context(), ids[n], nil)
 							assert.NoError(t, err)
 						})
