@@ -16,8 +16,8 @@ type Order struct {
 	N    int    `json:"n"`
 }
 
-// placeOrder reserves the goods, waits for the payment, and ships them. If nobody
-// pays, or shipping fails, the goods go back.
+// placeOrder reserves the goods, waits for the payment, and ships them. If nobody pays, the goods go back. If shipping
+// fails, the payment is refunded too.
 func placeOrder(c *saga.Context, o Order) (parcel string, err error) {
 	_, err = saga.Step(c, "reserve",
 		func(ctx context.Context) (int, error) { fmt.Println("reserve", o.N, o.Item); return o.N, nil },
@@ -26,6 +26,12 @@ func placeOrder(c *saga.Context, o Order) (parcel string, err error) {
 		return "", err
 	}
 	payer, err := saga.Await[string](c, "paid", time.Minute)
+	if err != nil {
+		return "", err
+	}
+	_, err = saga.Step(c, "accept payment",
+		func(ctx context.Context) (string, error) { return payer, nil },
+		func(ctx context.Context, _ string) error { fmt.Println("refund", payer); return nil })
 	if err != nil {
 		return "", err
 	}
@@ -73,6 +79,7 @@ func ExampleCode() {
 	// reserve 2 tea
 	// parcel for Li <nil>
 	// reserve 2 tea
+	// refund nobody
 	// release 2 tea
 	// failed: ship: no address
 }

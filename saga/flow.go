@@ -22,7 +22,9 @@ type Flow[In, Out any] struct {
 	// must be longer than what the saga waits for. Zero means Config.Timeout. Set it before Register.
 	Timeout time.Duration
 	// OnUnreadSignal is called for each signal that was accepted for a saga, but that the saga has ended without receiving.
-	// An example is a payment that arrives just after the wait for it has expired, and has to be refunded.
+	// An example is a payment that arrives just after the wait for it has expired, and has to be refunded. A signal also
+	// counts as unread if the saga has received it, but was stopped by Compensate or its time-out before another step with
+	// an undo began.
 	//
 	// It is called at least once, in any process that has the flow, and again until it returns nil. It may also be called
 	// for a signal whose sender got ErrEnded. So it must be idempotent. If it is nil, the engine logs a warning, and

@@ -8,7 +8,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// List yields the sagas of the engine's tenant that match a filter, the newest first. It needs no coordinator.
+// List yields the sagas of the engine's tenant that match a filter. It needs no coordinator. They come in descending order of
+// their ids, which is the newest first, or with a coordinator the newest of each of its addresses.
 //
 //	for s, err := range engine.List(ctx, saga.Filter{State: sagalog.StateUndoFailed}) {
 //		if err != nil {

@@ -68,7 +68,8 @@ func (e undoPending) As(target any) bool { return errors.As(e.error, target) }
 
 // StopRetries stops the engines from retrying a saga's failed compensation, for example before you refund by hand. It
 // waits for an attempt that is in progress, and reports whether any retries were scheduled. [Engine.List] shows such
-// sagas as Retrying. A later Compensate that fails starts the retries again.
+// sagas as Retrying. A later Compensate that fails starts the retries again. The undo of a step in doubt belongs to
+// the saga that has the step, which may be a nested one.
 //
 // While the saga is an open global transaction, the coordinator retries instead. The error then wraps
 // sagalog.ErrCoordinatorRetries.

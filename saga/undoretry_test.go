@@ -119,6 +119,10 @@ func TestTheUndoOfAStepInDoubtIsRetried(t *testing.T) {
 				assert.True(t, listed[0].Retrying)
 				assert.Contains(t, listed[0].UndoFailure, errDown.Error())
 
+				purged, err := a.store.Purge(t.Context(), time.Now().Add(time.Hour))
+				require.NoError(t, err)
+				assert.Zero(t, purged, "the retry needs the saga")
+
 				a.kill()
 				b := d.open("b", inner, middle, outer)
 				elapse(time.Minute)

@@ -380,3 +380,49 @@ func TestRetriesOfAnUndoDoNotRepeatTheWarningOfAnUnreadSignal(t *testing.T) {
 		assert.Equal(t, 1, d.logged.count(unreadWarning))
 	})
 }
+
+// A saga is cancelled after it has received a payment. Exactly one of the step's undo and the handler refunds it.
+func TestAPaymentThatACancelledSagaHasReceivedIsRefunded(t *testing.T) {
+	for name, test := range map[string]struct {
+		cancelAfter time.Duration
+		parallel    bool
+		want        []string
+	}{
+		"before the step":             {time.Second, false, []string{"unread order 70"}},
+		"after the step":              {3 * time.Second, false, []string{"accept", "refund"}},
+		"beside an unrelated step":    {time.Second, true, []string{"wrap", "unwrap", "unread order 70"}},
+		"after the step, in a branch": {3 * time.Second, true, []string{"wrap", "accept", "refund", "unwrap"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			onLocalStores(t, func(t *testing.T, d *deployment) {
+				flow := d.handleUnread(saga.Code("order", "1", func(c *saga.Context, _ string) (string, error) {
+					g := c.Group()
+					g.Go(func(c *saga.Context) error {
+						_, _ = saga.Await[int](c, "paid", 0)
+						c.Sleep(2 * time.Second)
+						_, err := saga.Step(c, "accept", d.action("accept"), d.undo("refund"))
+						c.Sleep(time.Minute)
+						return err
+					})
+					if test.parallel {
+						g.Go(func(c *saga.Context) error {
+							c.Sleep(time.Second / 2)
+							_, err := saga.Step(c, "wrap", d.action("wrap"), d.undo("unwrap"))
+							return err
+						})
+					}
+					return "", g.Wait()
+				}))
+				a := d.open("a", flow)
+				id := a.begin(flow, "order")
+				a.pay("order", 70, "payment")
+				elapse(test.cancelAfter)
+				_, err := a.Compensate(t.Context(), id, nil)
+				require.NoError(t, err)
+				elapse(time.Minute)
+				assert.Equal(t, test.want, d.called())
+				assert.Empty(t, a.list(saga.Filter{UnreadSignals: true}))
+			})
+		})
+	}
+}

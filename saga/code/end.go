@@ -50,6 +50,9 @@ func (r *run) interrupted(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := r.giveBackSignals(ctx); err != nil {
+		return err
+	}
 	if r.undoing {
 		return r.undo(ctx, nil)
 	}

@@ -401,6 +401,9 @@ func (r *run) record(ctx context.Context, end completion) error {
 	if len(cmd.awaited) > 1 && end.signal != nil {
 		row.Output.(map[string]any)[keySignal] = end.signal.Name
 	}
+	if r.program.OnUnreadSignal != nil && end.signal != nil {
+		row.Output.(map[string]any)[keySignalRow] = end.signal.ID
+	}
 	r.noteReading(cmd)
 	rows := []*machine.Row{row}
 	if s := end.signal; s != nil {

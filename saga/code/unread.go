@@ -33,6 +33,39 @@ type signalCheck struct {
 // handlerRetryDelay is the pause before a handler that has failed is called again.
 const handlerRetryDelay = 5 * time.Second
 
+// keySignalRow is the key in the output of a wait that has the id of the signal's row. It is written only for a program with
+// a handler.
+const keySignalRow = "signalRow"
+
+// giveBackSignals marks signals as unread again when a saga is interrupted before it could act on them. For example, it has
+// received a payment, but is cancelled before the step whose undo would refund that payment has begun.
+func (r *run) giveBackSignals(ctx context.Context) error {
+	ids := map[string]bool{}
+	for _, wait := range r.h.Uncovered() {
+		if id, ok := entry[string](wait.Output, keySignalRow); ok {
+			ids[id] = true
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	log, _, err := r.Log().Load(ctx, r.inst.ID)
+	if err != nil {
+		return err
+	}
+	signals := slices.DeleteFunc(log.Rows, func(row *machine.Row) bool { return !ids[row.ID] || row.Status != machine.Succeeded })
+	for _, s := range signals {
+		reopen(s)
+	}
+	// The same batch logs that the saga is being undone, so that no later run goes forward with these signals.
+	if !r.undoing {
+		r.inst.Status = machine.Failed
+		r.inst.Compensation = machine.Running
+		r.undoing = true
+	}
+	return r.write(ctx, &machine.Batch{Again: signals, Note: r.inst})
+}
+
 // CheckSignals queues the check that an overdue notice asks for.
 func (e *Engine) CheckSignals(ctx context.Context, i *machine.Instance, notice machine.Notice) {
 	e.mu.Lock()

@@ -63,7 +63,8 @@ type Config struct {
 	FloatNumbers bool
 	// Preset selects a set of safe defaults. Use 2: the engine then undoes the steps in doubt when their saga succeeds,
 	// retries failed undos without a coordinator too, and refuses a wait that is not shorter than its saga's time-out.
-	// Preset 1 does none of these. Default: the preset of the Coordinator's client, or none.
+	// The retries need a Store that keeps notices, which sagalog.Memory does not. Preset 1 does none of these.
+	// Default: the preset of the Coordinator's client, or none.
 	Preset int
 	// CompensateOnce limits Engine.Compensate to a single attempt within the call, as in release 0.4.0. It then returns
 	// ErrRunning for a saga that another process runs, instead of storing a request to undo it, and the engine does not

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -295,6 +296,39 @@ func LastFailed(rows []*machine.Row) *machine.Row {
 // InDoubt returns the steps and nested sagas that failed with an unknown outcome and were not undone, the last first.
 func (h *History) InDoubt() []*machine.Row {
 	return slices.DeleteFunc(h.ToUndo(), func(r *machine.Row) bool { return r.Status != machine.Unknown })
+}
+
+// Uncovered returns the waits that have received a signal for which no undo stands: no step with an undo has begun after
+// them, except in a parallel branch, or all such steps have certainly done nothing.
+func (h *History) Uncovered() (waits []*machine.Row) {
+	var later []*machine.Row
+	for _, r := range slices.Backward(h.rows) {
+		switch {
+		case r.IsCompensation():
+		case r.ForUpdate && r.Status != machine.Failed:
+			later = append(later, r)
+		case Kind(r.Type) == Wait && r.Status == machine.Succeeded:
+			covers := func(step *machine.Row) bool {
+				return Begun(step) > number(r, outEvent) && !parallel(r.ServiceMethod, step.ServiceMethod)
+			}
+			if !slices.ContainsFunc(later, covers) {
+				waits = append(waits, r)
+			}
+		}
+	}
+	return waits
+}
+
+// parallel reports whether two paths lie in different branches of one group. The parts of a path alternate between the
+// number of an action and that of a branch, so "2.1.4" and "2.3.1" are parallel, but "2.1.4" and "3" are not.
+func parallel(a, b string) bool {
+	first, second := strings.Split(a, "."), strings.Split(b, ".")
+	for n := range min(len(first), len(second)) {
+		if first[n] != second[n] {
+			return n%2 == 1
+		}
+	}
+	return false
 }
 
 const (

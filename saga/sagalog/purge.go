@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/sqlerr"
@@ -24,7 +25,8 @@ const reportDelay = time.Minute
 
 // Purge deletes the instances that ended before a time, with all that the log has of them, and returns how many there
 // were. Instances inside others go with these. What an operator may still have to repair stays: an instance that has
-// failed half-way and is not undone. So does one whose end the coordinator has not heard of. It also deletes the nodes
+// failed half-way and is not undone. So does one whose end the coordinator has not heard of, or for which
+// an undo is being retried or a handler of unread signals is pending. It also deletes the nodes
 // that own nothing and whose last heartbeat is older than both that time and one day.
 func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err error) {
 	if deleted, err = s.purgeInstances(ctx, before); err != nil {
@@ -42,10 +44,17 @@ func (s *SQL) Purge(ctx context.Context, before time.Time) (deleted int, err err
 func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int, err error) {
 	var keep []string
 	if time.Since(before) > reportDelay {
-		if keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested, machine.RetryUndo, machine.CheckSignals); err != nil {
+		keep, err = s.noticed(ctx, machine.Unreported, machine.UndoRequested)
+		if err != nil {
 			return 0, err
 		}
 	}
+	followedUp, err := s.followedUp(ctx)
+	if err != nil {
+		return 0, err
+	}
+	keep = append(keep, followedUp...)
+	slices.Sort(keep)
 	// As a CASE, the condition tempts no database to read by another index than the primary key.
 	old := `CASE WHEN parent_id IS NULL AND is_running = ` + s.falseLiteral() + ` AND gmt_end < ?
 		AND (compensation_status = ? OR compensation_status IS NULL AND status IN (?, ?)) THEN 1 ELSE 0 END`
@@ -74,6 +83,28 @@ func (s *SQL) purgeInstances(ctx context.Context, before time.Time) (deleted int
 		}
 	}
 	return deleted, nil
+}
+
+// followedUp returns the instances whose undo is being retried or whose unread signals wait for their handler, together with
+// the sagas that they are nested in.
+func (s *SQL) followedUp(ctx context.Context) ([]string, error) {
+	ids, err := s.noticed(ctx, machine.RetryUndo, machine.CheckSignals)
+	if err != nil {
+		return nil, err
+	}
+	for done := 0; done < len(ids); {
+		some := ids[done:min(done+purgeChunk, len(ids))]
+		done += len(some)
+		in, args := inList(some)
+		parents, err := s.column(ctx, "SELECT parent_id FROM {p}state_machine_inst WHERE parent_id IS NOT NULL AND id IN "+in, args...)
+		if err != nil {
+			return nil, err
+		}
+		for _, parent := range parents { // "instance:row"
+			ids = append(ids, parent[:max(strings.LastIndexByte(parent, ':'), 0)])
+		}
+	}
+	return ids, nil
 }
 
 // Prune implements Pruner.
