@@ -276,6 +276,7 @@ func Packages() []Package {
 		{"internal/testing/testenv", false, "starts real databases and other servers for tests", []string{"internal/child", "internal/certs"}},
 		{"internal/testing/relay", false, "observes, drops and delays messages between clients and a coordinator, for tests",
 			[]string{"protocol/native", "protocol/frame"}},
+		{"internal/testing/slowdb", false, "adds network latency to a database and counts round trips, for tests", nil},
 		{"internal/testing/bubble", false, "a coordinator, clients and SQLite with faults in virtual time, for tests",
 			[]string{"client", "server/api", "server/gateway", "storage/memory"}},
 		{"test/calltrees", false, "tests generated trees of calls through real frameworks and proxies, under faults; a module of its own", nil},

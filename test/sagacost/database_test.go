@@ -4,15 +4,13 @@ package sagacost
 
 import (
 	"database/sql"
-	"net/url"
 	"testing"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/qiao-tx/qiao/internal/placeholder"
+	"github.com/qiao-tx/qiao/internal/testing/slowdb"
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
@@ -38,7 +36,7 @@ type database struct {
 	admin *sql.DB
 	// log and steps have the default pool settings of database/sql.
 	log, steps          *sql.DB
-	logRelay, stepRelay *relay
+	logRelay, stepRelay *slowdb.Relay
 }
 
 func openDatabase(t testing.TB, s server) *database {
@@ -58,33 +56,15 @@ func (d *database) open(dsn string) *sql.DB {
 	return db
 }
 
-func (d *database) openThroughRelay(dsn string) (*sql.DB, *relay) {
-	if d.driver == "mysql" {
-		cfg, err := mysql.ParseDSN(dsn)
-		require.NoError(d.t, err)
-		r := startRelay(d.t, cfg.Net, cfg.Addr)
-		cfg.Net, cfg.Addr = "tcp", r.address()
-		return d.open(cfg.FormatDSN()), r
-	}
-	cfg, err := pgconn.ParseConfig(dsn)
-	require.NoError(d.t, err)
-	network, address := pgconn.NetworkAddress(cfg.Host, cfg.Port)
-	r := startRelay(d.t, network, address)
-	relayed, err := url.Parse(dsn)
-	require.NoError(d.t, err)
-	relayed.Host = r.address()
-	// These parameters would override the URL's host, and bypass the relay.
-	query := relayed.Query()
-	query.Del("host")
-	query.Del("port")
-	relayed.RawQuery = query.Encode()
-	return d.open(relayed.String()), r
+func (d *database) openThroughRelay(dsn string) (*sql.DB, *slowdb.Relay) {
+	r, relayedDSN := slowdb.Start(d.t, d.driver, dsn)
+	return d.open(relayedDSN), r
 }
 
 // setDelay sets the time added to each round trip of the log and of the steps.
 func (d *database) setDelay(delay time.Duration) {
-	d.logRelay.setDelay(delay)
-	d.stepRelay.setDelay(delay)
+	d.logRelay.SetDelay(delay)
+	d.stepRelay.SetDelay(delay)
 }
 
 // rebind converts the ? placeholders of a statement to the database's syntax.

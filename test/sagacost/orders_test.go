@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/qiao-tx/qiao/internal/testing/slowdb"
 	"github.com/qiao-tx/qiao/saga"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -154,11 +155,11 @@ func (d *database) openEngine(flow saga.Registrable) *saga.Engine {
 type measurement struct {
 	sagas int
 	rate  float64 // sagas per second
-	log   traffic
+	log   slowdb.Traffic
 }
 
-func (m measurement) roundTripsPerSaga() float64 { return float64(m.log.total) / float64(m.sagas) }
-func (m measurement) busiestPerSaga() float64    { return float64(m.log.busiest) / float64(m.sagas) }
+func (m measurement) roundTripsPerSaga() float64 { return float64(m.log.Total) / float64(m.sagas) }
+func (m measurement) busiestPerSaga() float64    { return float64(m.log.Busiest) / float64(m.sagas) }
 
 // placeOrders has every caller place one order after another, until it has placed at least minOrders and at least
 // minDuration has passed. It fails the test if a saga fails.
@@ -170,7 +171,7 @@ func (s *shop) placeOrders(place placeFunc, minOrders int, minDuration time.Dura
 	placed := make([]int, len(s.callers))
 	elapsed := make([]time.Duration, len(s.callers))
 	var m measurement
-	m.log = s.logRelay.count(func() {
+	m.log = s.logRelay.Count(func() {
 		group, ctx := errgroup.WithContext(s.t.Context())
 		began := time.Now()
 		for caller := range s.callers {

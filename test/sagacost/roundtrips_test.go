@@ -41,7 +41,7 @@ func TestLoneSagaTakesFewRoundTrips(t *testing.T) {
 		// Heartbeats and polls add round trips to some sagas. The minimum is the cost of the saga alone.
 		fewest := math.MaxInt
 		for range 10 {
-			fewest = min(fewest, s.placeOrders(place, 1, 0).log.total)
+			fewest = min(fewest, s.placeOrders(place, 1, 0).log.Total)
 		}
 		s.checkQiaoSagas()
 		t.Logf("%d round trips", fewest)
@@ -166,7 +166,7 @@ func (s *starter) startTogether(orders []order) (roundTrips int, refused []order
 	}
 
 	s.setDelay(smallDelay)
-	counted := s.logRelay.count(func() {
+	counted := s.logRelay.Count(func() {
 		close(begin)
 		starting.Wait()
 		for i, err := range errs {
@@ -194,5 +194,5 @@ func (s *starter) startTogether(orders []order) (roundTrips int, refused []order
 		require.NoError(s.t, err)
 		s.succeeded++
 	}
-	return counted.total, refused
+	return counted.Total, refused
 }

@@ -1,25 +1,27 @@
-//go:build unix
-
-package sagacost
+// Package slowdb puts a TCP relay in front of a test database, to add network latency and count round trips.
+package slowdb
 
 import (
 	"bytes"
 	"context"
 	"io"
 	"net"
+	"net/url"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 )
 
-// relay is a TCP proxy on the loopback interface that simulates network latency and counts round trips.
+// Relay is a TCP proxy on the loopback interface that simulates network latency and counts round trips.
 //
 // A round trip begins when the client sends for the first time, or sends after it has received data from the server.
 // Pipelined requests therefore count as one round trip. The TCP handshake is neither delayed nor counted.
-type relay struct {
+type Relay struct {
 	listener net.Listener
 	delay    atomic.Int64 // a time.Duration
 
@@ -34,18 +36,44 @@ type link struct {
 	roundTrips atomic.Int64
 }
 
-// traffic is the number of round trips through a relay during a measurement.
-type traffic struct {
-	total   int // on all connections
-	busiest int // on the connection with the most round trips
+// Traffic is the number of round trips through a relay during a measurement.
+type Traffic struct {
+	Total   int // on all connections
+	Busiest int // on the connection with the most round trips
+}
+
+// Start starts a relay to the database of a DSN, initially without delay, and returns a DSN that connects through it.
+// The driver is "mysql" or "pgx". The relay stops when the test ends.
+func Start(t testing.TB, driver, dsn string) (r *Relay, relayedDSN string) {
+	t.Helper()
+	if driver == "mysql" {
+		cfg, err := mysql.ParseDSN(dsn)
+		require.NoError(t, err)
+		r = startRelay(t, cfg.Net, cfg.Addr)
+		cfg.Net, cfg.Addr = "tcp", r.address()
+		return r, cfg.FormatDSN()
+	}
+	cfg, err := pgconn.ParseConfig(dsn)
+	require.NoError(t, err)
+	network, address := pgconn.NetworkAddress(cfg.Host, cfg.Port)
+	r = startRelay(t, network, address)
+	relayed, err := url.Parse(dsn)
+	require.NoError(t, err)
+	relayed.Host = r.address()
+	// These parameters would override the URL's host, and bypass the relay.
+	query := relayed.Query()
+	query.Del("host")
+	query.Del("port")
+	relayed.RawQuery = query.Encode()
+	return r, relayed.String()
 }
 
 // startRelay starts a relay to a server, initially without delay. The relay stops when the test ends.
-func startRelay(t testing.TB, network, address string) *relay {
+func startRelay(t testing.TB, network, address string) *Relay {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	r := &relay{listener: listener}
+	r := &Relay{listener: listener}
 	// The test's own context ends before its cleanups run, and some cleanups still need the database.
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -66,28 +94,28 @@ func startRelay(t testing.TB, network, address string) *relay {
 	return r
 }
 
-func (r *relay) address() string { return r.listener.Addr().String() }
+func (r *Relay) address() string { return r.listener.Addr().String() }
 
-// setDelay sets the time added to each round trip, also on connections that are already open.
-func (r *relay) setDelay(delay time.Duration) { r.delay.Store(int64(delay)) }
+// SetDelay sets the time added to each round trip, also on connections that are already open.
+func (r *Relay) SetDelay(delay time.Duration) { r.delay.Store(int64(delay)) }
 
-// count returns the round trips that begin while f runs.
-func (r *relay) count(f func()) traffic {
+// Count returns the round trips that begin while f runs.
+func (r *Relay) Count(f func()) Traffic {
 	before := r.roundTrips()
 	f()
-	var result traffic
+	var result Traffic
 	for i, n := range r.roundTrips() {
 		if i < len(before) {
 			n -= before[i]
 		}
-		result.total += n
-		result.busiest = max(result.busiest, n)
+		result.Total += n
+		result.Busiest = max(result.Busiest, n)
 	}
 	return result
 }
 
 // roundTrips returns the count of each connection, in the order in which the connections were opened.
-func (r *relay) roundTrips() []int {
+func (r *Relay) roundTrips() []int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	counts := make([]int, len(r.links))
@@ -98,7 +126,7 @@ func (r *relay) roundTrips() []int {
 }
 
 // serve relays one connection until either side closes it or ctx ends.
-func (r *relay) serve(ctx context.Context, client net.Conn, network, address string) {
+func (r *Relay) serve(ctx context.Context, client net.Conn, network, address string) {
 	defer client.Close()
 	server, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
@@ -157,7 +185,7 @@ func (l *link) forwardRequests(client io.Reader, server io.Writer) {
 	}
 }
 
-func (r *relay) queueResponses(server io.Reader, responses chan<- response) {
+func (r *Relay) queueResponses(server io.Reader, responses chan<- response) {
 	buffer := make([]byte, readBufferSize)
 	for {
 		n, err := server.Read(buffer)
@@ -176,60 +204,4 @@ func (l *link) deliverResponses(responses <-chan response, client io.Writer) {
 		// A failed write means that the client is gone. forwardRequests notices that too, and ends the connection.
 		_, _ = client.Write(next.data)
 	}
-}
-
-func TestRelayDelaysAndCountsRoundTrips(t *testing.T) {
-	// The server answers every two bytes with one byte.
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer listener.Close()
-	go func() {
-		for {
-			conn, err := listener.Accept()
-			if err != nil {
-				return
-			}
-			go func() {
-				defer conn.Close()
-				request := make([]byte, 2)
-				for {
-					if _, err := io.ReadFull(conn, request); err != nil {
-						return
-					}
-					_, _ = conn.Write(request[:1])
-				}
-			}()
-		}
-	}()
-	const delay = 5 * time.Millisecond
-	r := startRelay(t, "tcp", listener.Addr().String())
-	r.setDelay(delay)
-	dial := func() net.Conn {
-		conn, err := net.Dial("tcp", r.address())
-		require.NoError(t, err)
-		t.Cleanup(func() { _ = conn.Close() })
-		return conn
-	}
-	exchange := func(conn net.Conn, times int) {
-		for range times {
-			began := time.Now()
-			for _, part := range []string{"a", "b"} { // two writes without a response between them are one round trip
-				_, err := io.WriteString(conn, part)
-				require.NoError(t, err)
-			}
-			_, err := io.ReadFull(conn, make([]byte, 1))
-			require.NoError(t, err)
-			require.GreaterOrEqual(t, time.Since(began), delay)
-		}
-	}
-
-	first := dial()
-	exchange(first, 4)
-	counted := r.count(func() {
-		exchange(first, 2)
-		second := dial()
-		exchange(second, 3)
-		require.NoError(t, second.Close())
-	})
-	require.Equal(t, traffic{total: 5, busiest: 3}, counted)
 }
