@@ -154,7 +154,7 @@ func (r *Relay) serve(ctx context.Context, client net.Conn, network, address str
 	})
 	copying.Go(func() {
 		defer closeBoth()
-		l.deliverResponses(responses, client)
+		l.deliverResponses(ctx, responses, client)
 	})
 	l.forwardRequests(client, server)
 	closeBoth()
@@ -196,9 +196,12 @@ func (r *Relay) queueResponses(server io.Reader, responses chan<- response) {
 	}
 }
 
-func (l *link) deliverResponses(responses <-chan response, client io.Writer) {
+func (l *link) deliverResponses(ctx context.Context, responses <-chan response, client io.Writer) {
 	for next := range responses {
-		time.Sleep(time.Until(next.due)) // the simulated latency
+		select {
+		case <-time.After(time.Until(next.due)): // the simulated latency
+		case <-ctx.Done(): // keep draining the queue, so that queueResponses can end
+		}
 		// Clear the flag before the write, because the client may send its next request immediately.
 		l.inRequest.Store(false)
 		// A failed write means that the client is gone. forwardRequests notices that too, and ends the connection.
