@@ -333,6 +333,8 @@ func Packages() []Package {
 		{"samples/dubbo", false, "the smallest example over dubbo-go; a module of its own",
 			[]string{"client", "client/dubbo", "datasource", "rm/tcc/fence"}},
 		{"samples/dubbo/gateway", false, "a service behind a gateway, over Dubbo with a registry, Triple or HTTP", []string{"client", "client/dubbo", "client/http", "datasource"}},
+		{"samples/orders", false, "an order service with a saga in code, on several replicas and without a coordinator",
+			[]string{"saga", "saga/sagalog", "rm/tcc/fence"}},
 		{"samples/shards", false, "a transfer between shards, with AT below the router",
 			[]string{"client", "datasource", "server/servertest"}},
 		{"samples/kafka", false, "an outbox and an inbox with Kafka; a module of its own", []string{"client", "datasource", "outbox"}},

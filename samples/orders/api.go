@@ -1,0 +1,203 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/qiao-tx/qiao/saga"
+	"github.com/qiao-tx/qiao/saga/sagalog"
+)
+
+// api is the HTTP interface of a replica. It keeps no state, so any request may be repeated on any replica.
+type api struct {
+	engine   *saga.Engine
+	orders   *saga.Flow[Order, none]
+	services *serviceClient
+	// stopping is closed when the replica begins to shut down. Requests then stop waiting for their orders.
+	stopping <-chan struct{}
+}
+
+// OrderStatus is the API's description of an order.
+type OrderStatus struct {
+	ID    string        `json:"id"`
+	State sagalog.State `json:"state"`
+	// Reason says why the order has failed.
+	Reason string `json:"reason,omitempty"`
+}
+
+func (a *api) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("POST /orders", endpoint(a.placeOrder))
+	mux.Handle("GET /orders", endpoint(a.listOrders))
+	mux.Handle("GET /orders/{id}", endpoint(a.getOrder))
+	mux.Handle("POST /orders/{id}/cancel", endpoint(a.cancelOrder))
+	mux.Handle("POST /orders/{id}/refund", endpoint(a.refundOrder))
+	mux.Handle("POST /webhooks/payment", endpoint(a.paymentWebhook))
+	return mux
+}
+
+// placeOrder starts the order's saga, or finds it if the request is a repetition.
+func (a *api) placeOrder(r *http.Request) (any, error) {
+	var order Order
+	if err := json.NewDecoder(r.Body).Decode(&order); err != nil || order.ID == "" || order.Quantity < 1 {
+		return nil, &statusError{http.StatusBadRequest, "send an order as JSON, with an id and a positive quantity"}
+	}
+	wait, err := waitParameter(r)
+	if err != nil {
+		return nil, err
+	}
+	started, err := a.orders.StartOnce(r.Context(), a.engine, order.ID, order)
+	if err != nil {
+		return nil, err
+	}
+	a.awaitEnd(r.Context(), started.ID, wait)
+	return a.status(r.Context(), order.ID)
+}
+
+func (a *api) getOrder(r *http.Request) (any, error) {
+	wait, err := waitParameter(r)
+	if err != nil {
+		return nil, err
+	}
+	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return nil, err
+	}
+	a.awaitEnd(r.Context(), s.ID, wait)
+	return a.status(r.Context(), r.PathValue("id"))
+}
+
+// paymentWebhook passes a payment to its order. If the order is not stored yet, the signal waits for it in the log.
+func (a *api) paymentWebhook(r *http.Request) (any, error) {
+	var payment Payment
+	if err := json.NewDecoder(r.Body).Decode(&payment); err != nil || payment.ID == "" || payment.OrderID == "" {
+		return nil, &statusError{http.StatusBadRequest, "send a payment as JSON, with an id and an order"}
+	}
+	// The key makes a repeated webhook harmless: if the order has used this payment, the repetition succeeds too.
+	err := a.engine.SignalByKey(r.Context(), payment.OrderID, signalPaid, payment, saga.SignalOptions{Key: payment.ID})
+	if errors.Is(err, saga.ErrEnded) {
+		return none{}, a.services.refund(r.Context(), payment)
+	}
+	return none{}, err
+}
+
+// cancelOrder asks an order to stop waiting for its payment. A payment that was stored earlier still wins.
+func (a *api) cancelOrder(r *http.Request) (any, error) {
+	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return nil, err
+	}
+	err = a.engine.Signal(r.Context(), s.ID, signalCancel, "the customer asked for it", saga.SignalOptions{Key: "customer"})
+	if errors.Is(err, saga.ErrEnded) {
+		return nil, &statusError{http.StatusConflict, "the order has ended; ask for a refund if it was shipped"}
+	}
+	return none{}, err
+}
+
+// refundOrder undoes a completed order. If a service is down, the state is undo-failed until the engine's retry succeeds.
+func (a *api) refundOrder(r *http.Request) (any, error) {
+	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
+	if err != nil {
+		return nil, err
+	}
+	// Compensate could stop a running order after it has read its payment and before the step that can refund it.
+	if s.Running && s.Compensation == "" {
+		return nil, &statusError{http.StatusConflict, "the order is not complete; cancel it, or ask again later"}
+	}
+	if _, err := a.engine.Compensate(r.Context(), s.ID, nil); err != nil && !errors.Is(err, saga.ErrUndoRequested) {
+		return nil, err
+	}
+	return a.status(r.Context(), r.PathValue("id"))
+}
+
+// listOrders returns the orders in the state that the query names, or all orders. It scans the log, so it is for staff.
+func (a *api) listOrders(r *http.Request) (any, error) {
+	switch state := sagalog.State(r.URL.Query().Get("state")); state {
+	case "", sagalog.StateRunning, sagalog.StateSucceeded, sagalog.StateUndone, sagalog.StateUndoFailed, sagalog.StateHalted:
+		return a.list(r.Context(), saga.Filter{Name: "order", State: state})
+	default:
+		return nil, &statusError{http.StatusBadRequest, "state must be running, succeeded, undone, undo-failed or halted"}
+	}
+}
+
+func (a *api) status(ctx context.Context, orderID string) (OrderStatus, error) {
+	found, err := a.list(ctx, saga.Filter{BusinessKey: orderID})
+	if err != nil {
+		return OrderStatus{}, err
+	}
+	if len(found) == 0 {
+		return OrderStatus{}, sagalog.ErrNotFound
+	}
+	return found[0], nil
+}
+
+func (a *api) list(ctx context.Context, filter saga.Filter) ([]OrderStatus, error) {
+	orders := []OrderStatus{}
+	for s, err := range a.engine.List(ctx, filter) {
+		if err != nil {
+			return nil, err
+		}
+		orders = append(orders, OrderStatus{ID: s.BusinessKey, State: s.State, Reason: s.Failure})
+	}
+	return orders, nil
+}
+
+// awaitEnd waits until a saga has ended on any replica, but at most for the given time.
+func (a *api) awaitEnd(ctx context.Context, sagaID string, wait time.Duration) {
+	if wait <= 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	go func() {
+		select {
+		case <-a.stopping:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	// The caller reads the order's state next, which tells success, failure and "still running" apart.
+	_, _ = a.orders.Wait(ctx, a.engine, sagaID)
+}
+
+func waitParameter(r *http.Request) (time.Duration, error) {
+	if !r.URL.Query().Has("wait") {
+		return 0, nil
+	}
+	wait, err := time.ParseDuration(r.URL.Query().Get("wait"))
+	if err != nil {
+		return 0, &statusError{http.StatusBadRequest, "wait must be a duration, such as 10s"}
+	}
+	return wait, nil
+}
+
+// statusError is an error with the HTTP status that reports it.
+type statusError struct {
+	status  int
+	message string
+}
+
+func (e *statusError) Error() string { return e.message }
+
+// endpoint is an HTTP handler that returns its answer. Unexpected errors become 503, which asks the caller to retry.
+type endpoint func(*http.Request) (any, error)
+
+func (e endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, 16<<10)
+	answer, err := e(r)
+	var known *statusError
+	switch {
+	case err == nil:
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(answer) // a caller that has gone will repeat its request
+	case errors.As(err, &known):
+		http.Error(w, known.message, known.status)
+	case errors.Is(err, sagalog.ErrNotFound):
+		http.Error(w, "no such order", http.StatusNotFound)
+	default:
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	}
+}
