@@ -134,10 +134,11 @@ starter: ## the Spring Boot starter with each transport, ORM and database, on th
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
 	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000
 
-kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times
+kills: ## kill -9 of processes that write to the store and of sessions with XA branches, and sagas that die at every write, KILLS times; then the orders sample through deployments, kills and freezes
 	go test -count=1 -timeout 2h -v ./storage/replica -run Killed -args -kills $(KILLS)
 	go test -count=1 -timeout 2h -v ./datasource/xa -run Killed -args -kill-rounds $(KILLS)
 	go test -count=1 -timeout 2h -v ./saga -run Killed -args -rapid.checks $(KILLS) -every-step
+	go test -count=1 -timeout 2h -v ./samples/orders -run Faults -long
 
 beside: ## our coordinator and a Java one on the same tables of MariaDB, MySQL and PostgreSQL, moved to and fro under load for BESIDE each (needs Maven)
 	go test -count=1 -timeout 2h -v ./test/sidebyside -long $(BESIDE)
