@@ -173,6 +173,10 @@ func (e *Engine) Get(ctx context.Context, id string) (*Saga, error) {
 	if err != nil {
 		return nil, err
 	}
+	return e.shown(log, d)
+}
+
+func (e *Engine) shown(log *machine.Log, d sagalog.Definition) (*Saga, error) {
 	if d.Type == sagalog.Code {
 		return e.code.Shown(log, d), nil
 	}
@@ -185,7 +189,11 @@ func (e *Engine) ByBusinessKey(ctx context.Context, key string) (*Saga, error) {
 	if err != nil {
 		return nil, err
 	}
-	return e.Get(ctx, log.Instance.ID)
+	d, err := e.driver.DefinitionOf(ctx, log.Instance)
+	if err != nil {
+		return nil, err
+	}
+	return e.shown(log, d)
 }
 
 // Wait returns a saga once it has ended. While another process runs it the error is

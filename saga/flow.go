@@ -216,8 +216,8 @@ func (f *Flow[In, Out]) Result(ctx context.Context, e *Engine, id string) (Out, 
 	return result[Out](e, saga, err)
 }
 
-// Wait returns the result of a saga once it has ended, whichever process runs it. For a saga in another process it reads
-// the log four times a second. If ctx ends first, the saga continues.
+// Wait returns the result of a saga once it has ended, whichever process runs it. It notices an end in another process
+// within a quarter of a second. If ctx ends first, the saga continues.
 func (f *Flow[In, Out]) Wait(ctx context.Context, e *Engine, id string) (Out, error) {
 	return (&Started[Out]{ID: id, engine: e}).Wait(ctx)
 }

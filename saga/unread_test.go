@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -425,4 +426,55 @@ func TestAPaymentThatACancelledSagaHasReceivedIsRefunded(t *testing.T) {
 			})
 		})
 	}
+}
+
+// slowSignals is a store on which the write of a signal takes a minute.
+type slowSignals struct{ *sagalog.Memory }
+
+func (s slowSignals) Write(ctx context.Context, b *machine.Batch) error {
+	if len(b.Begun) == 1 && history.Kind(b.Begun[0].Type) == history.Signal {
+		time.Sleep(time.Minute)
+	}
+	return s.Memory.Write(ctx, b)
+}
+
+func TestASignalThatItsSenderSawRefusedIsNotListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := openEngine(t, saga.Config{Store: slowSignals{sagalog.NewMemory()}})
+		flow := neverWaits()
+		require.NoError(t, e.Register(t.Context(), flow))
+		s, err := flow.Start(t.Context(), e, "", saga.StartOptions{})
+		require.NoError(t, err)
+		for range 2 {
+			require.ErrorIs(t, e.Signal(t.Context(), s.ID, "paid", 70, saga.SignalOptions{Key: "payment"}), saga.ErrEnded)
+		}
+		for listed := range e.List(t.Context(), saga.Filter{UnreadSignals: true}) {
+			t.Errorf("an operator would refund it again: %+v", listed)
+		}
+	})
+}
+
+func TestCallersThatWaitForOtherReplicasShareTheirReads(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		a, b := f.open("a"), f.open("b")
+		var ids []string
+		var callers sync.WaitGroup
+		for range 100 {
+			id := a.startWaiting()
+			ids = append(ids, id)
+			callers.Go(func() {
+				_, err := b.order.Wait(t.Context(), b.Engine, id)
+				assert.NoError(t, err)
+			})
+		}
+		elapse(time.Second)
+		before := b.tap.queries.Load()
+		elapse(10 * time.Second)
+		assert.Less(t, b.tap.queries.Load()-before, int64(100), "queries in ten seconds")
+		for _, id := range ids {
+			require.NoError(t, a.Signal(t.Context(), id, "packed", 1, saga.SignalOptions{}))
+		}
+		callers.Wait()
+	})
 }

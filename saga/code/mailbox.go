@@ -46,7 +46,8 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	row.InstanceID = sagalog.Mailbox(e.Tenant, key)
 	row.ServiceName = e.Tenant
 	row.BusinessKey = clip.EllipsisRunes(key, history.KeyColumn)
-	if err := e.storeSignal(ctx, row, nil, o); err != nil {
+	isNew, err := e.storeSignal(ctx, row, nil, o)
+	if err != nil {
 		return "", err
 	}
 	log, err = e.Store.ByBusinessKey(ctx, e.Tenant, key)
@@ -65,7 +66,7 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if err != nil {
 		return "", fmt.Errorf("the signal is stored, but its saga may not notice it; send it again with the same SignalOptions.Key: %w", err)
 	}
-	return log.Instance.ID, e.checkStillOpen(ctx, log.Instance.ID, row)
+	return log.Instance.ID, e.checkStillOpen(ctx, addressedTo(log.Instance, row), isNew)
 }
 
 // signalAddresses returns the ids under which an instance's signals can be stored: its own, and that of its mailbox.
@@ -85,12 +86,10 @@ func earlyOf(i *machine.Instance, signals []*machine.Row) []*machine.Row {
 // several processes move it, or if the sender has repeated it with the same key.
 func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*machine.Batch) error) error {
 	for _, s := range early {
-		own, moved := *s, *s
-		own.InstanceID = i.ID
-		own.BusinessKey = ""
+		moved := *s
 		moved.Status = machine.Succeeded
 		moved.Ended = time.Now().UTC().Truncate(time.Millisecond)
-		err := write(&machine.Batch{Begun: []*machine.Row{&own}, Done: []*machine.Row{&moved}, Post: e.SignalNotice(i.ID)})
+		err := write(&machine.Batch{Begun: []*machine.Row{addressedTo(i, s)}, Done: []*machine.Row{&moved}, Post: e.SignalNotice(i.ID)})
 		if errors.Is(err, sagalog.ErrExists) {
 			err = write(&machine.Batch{Done: []*machine.Row{&moved}})
 		}
@@ -99,4 +98,12 @@ func (e *Engine) passOn(i *machine.Instance, early []*machine.Row, write func(*m
 		}
 	}
 	return nil
+}
+
+// addressedTo returns the row that a signal from a mailbox gets in its saga's log.
+func addressedTo(i *machine.Instance, early *machine.Row) *machine.Row {
+	own := *early
+	own.InstanceID = i.ID
+	own.BusinessKey = ""
+	return &own
 }

@@ -92,39 +92,49 @@ func (e *Engine) send(ctx context.Context, i *machine.Instance, row *machine.Row
 	}
 	row.InstanceID = i.ID
 	row.ServiceName = d.Name
-	if err := e.storeSignal(ctx, row, e.SignalNotice(i.ID), o); err != nil {
+	isNew, err := e.storeSignal(ctx, row, e.SignalNotice(i.ID), o)
+	if err != nil {
 		return err
 	}
-	return e.checkStillOpen(ctx, i.ID, row)
+	return e.checkStillOpen(ctx, row, isNew)
 }
 
-// storeSignal writes the row of a signal. One with the same key may be there already.
-func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []machine.Notice, o SignalOptions) error {
+// storeSignal writes the row of a signal, and reports whether it is new. One with the same key may be there already.
+func (e *Engine) storeSignal(ctx context.Context, row *machine.Row, notices []machine.Notice, o SignalOptions) (isNew bool, err error) {
 	delivered := &machine.Row{}
 	history.New(nil).End(delivered, row.Started, row.Input.(string))
 	if err := e.Log().Takes(delivered.Output); err != nil {
-		return err
+		return false, err
 	}
-	err := e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Post: notices})
+	err = e.Store.Write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Post: notices})
 	if o.Key != "" && errors.Is(err, sagalog.ErrExists) {
-		return nil
+		return false, nil
 	}
-	return err
+	return err == nil, err
 }
 
 // checkStillOpen returns ErrEnded if the saga has ended without a signal that was just stored. If the saga is still open,
 // it will either receive the signal or find it unread after its end.
-func (e *Engine) checkStillOpen(ctx context.Context, id string, row *machine.Row) error {
+func (e *Engine) checkStillOpen(ctx context.Context, row *machine.Row, isNew bool) error {
+	id := row.InstanceID
 	i, err := e.Instance(ctx, id)
 	if err != nil { // the signal counts as sent, because a repetition without a key would be a second one
 		e.Logger.Warn("saga: a signal is stored, but whether its saga is still running is unknown; "+
 			"`qiao saga list --unread-signals` shows it if it came too late", "saga", id, "signal", row.Name, "error", err)
 		return nil
 	}
-	if refusesSignals(i) {
-		return e.undelivered(ctx, id, row.ID)
+	if !refusesSignals(i) {
+		return nil
 	}
-	return nil
+	err = e.undelivered(ctx, id, row.ID)
+	if errors.Is(err, ErrEnded) && isNew {
+		// The sender deals with this signal, so it must not be listed as unread too. The row stays unfinished, because a
+		// finished one counts as delivered. If the write fails, it is merely listed.
+		refused := *row
+		refused.Status = machine.Failed
+		_ = e.Store.Write(ctx, &machine.Batch{Again: []*machine.Row{&refused}})
+	}
+	return err
 }
 
 // undelivered returns ErrEnded unless a saga that has ended has got the signal with this row.

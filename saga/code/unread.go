@@ -17,7 +17,7 @@ import (
 
 // A saga can end with signals that it has accepted and never waited for. The sender of a signal checks afterwards that the
 // saga is still open, so every accepted signal is stored before the end, and one read after the end finds them all. That
-// read is made once a second for all sagas that have ended, and so does not delay any of them.
+// read is made about once a second for all sagas that have ended, and so does not delay any of them.
 
 // signalCheck is an ended saga whose unread signals have yet to be looked for.
 type signalCheck struct {
@@ -29,6 +29,10 @@ type signalCheck struct {
 	// notBefore delays the check after a failure.
 	notBefore time.Time
 }
+
+// checkInterval is the pause between two checks. It differs from the interval of the other polls, because the simulator
+// tells polls apart by their intervals.
+const checkInterval = 900 * time.Millisecond
 
 // handlerRetryDelay is the pause before a handler that has failed is called again.
 const handlerRetryDelay = 5 * time.Second
@@ -89,7 +93,7 @@ func (e *Engine) queueSignalCheck(i *machine.Instance, p *Program, notice machin
 
 // watchEnded checks the signals of ended sagas until the engine closes.
 func (e *Engine) watchEnded(ctx context.Context) {
-	e.Every(ctx, driver.PollInterval, func(ctx context.Context) bool {
+	e.Every(ctx, checkInterval, func(ctx context.Context) bool {
 		e.checkEnded(ctx, func(c signalCheck) bool { return !time.Now().Before(c.notBefore) })
 		return true
 	})
@@ -146,7 +150,7 @@ func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[stri
 }
 
 func (e *Engine) finishCheck(ctx context.Context, c signalCheck, err error) {
-	if c.program.OnUnreadSignal != nil && (err != nil || !c.notBefore.IsZero()) {
+	if c.program.OnUnreadSignal != nil && (err != nil || !c.notBefore.IsZero()) && ctx.Err() == nil {
 		e.TrackFollowUp(ctx, c.instance, "saga: an unread signal could not be handled; trying again", err)
 	}
 	e.mu.Lock()

@@ -32,6 +32,7 @@ type Driver struct {
 	noticesMissed atomic.Bool
 	failures      failures
 	reports       reports
+	endWatch      endWatch
 	// stopObserving removes the log's backlog from the metrics.
 	stopObserving func()
 

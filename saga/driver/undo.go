@@ -3,10 +3,7 @@ package driver
 import (
 	"context"
 	"errors"
-	"fmt"
-	"time"
 
-	"github.com/qiao-tx/qiao/internal/backoff"
 	"github.com/qiao-tx/qiao/saga/machine"
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
@@ -92,15 +89,4 @@ func (d *Driver) UndoCause(id string) *machine.Failure {
 		return l.Cause
 	}
 	return nil
-}
-
-// AwaitEnd waits until the log has the end of a saga that any node may run.
-func (d *Driver) AwaitEnd(ctx context.Context, id string) error {
-	const firstWait, longestWait = 20 * time.Millisecond, 250 * time.Millisecond
-	for n := 0; Sleep(ctx, backoff.Delay(n, firstWait, longestWait)); n++ {
-		if i, err := d.Instance(ctx, id); err != nil || !i.Live {
-			return err
-		}
-	}
-	return fmt.Errorf("saga %s goes on: %w", id, context.Cause(ctx))
 }

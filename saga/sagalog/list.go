@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -147,7 +148,7 @@ func (f Filter) summarize(log *machine.Log, d Definition) (Summary, bool) {
 		}
 	}
 	for _, r := range log.Rows {
-		if history.Kind(r.Type) == history.Signal && !r.Finished() && s.State != StateRunning && s.State != StateHalted {
+		if history.Kind(r.Type) == history.Signal && r.Status == machine.Running && s.State != StateRunning && s.State != StateHalted {
 			s.UnreadSignals = append(s.UnreadSignals, SignalOf(r, i))
 		}
 	}
@@ -204,10 +205,7 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 	if err := f.validate(); err != nil {
 		return err
 	}
-	notices, err := s.retryNotices(ctx)
-	if err != nil {
-		return err
-	}
+	readNotices := sync.OnceValues(func() (map[string][]machine.Notice, error) { return s.retryNotices(ctx) })
 	definitions := map[string]Definition{}
 	for before := ""; ; {
 		ids, err := s.pageOf(ctx, f, before)
@@ -231,7 +229,13 @@ func (s *SQL) list(ctx context.Context, f Filter, yield func(Summary) bool) erro
 				definitions[id] = d
 			}
 			found, matches := f.summarize(log, definitions[id])
-			found.Retrying = found.UndoFailure != "" && len(retriesOf(log.Instance, notices[found.ID])) > 0
+			if matches && found.UndoFailure != "" {
+				notices, err := readNotices()
+				if err != nil {
+					return err
+				}
+				found.Retrying = len(retriesOf(log.Instance, notices[found.ID])) > 0
+			}
 			if matches && !yield(found) {
 				return nil
 			}

@@ -97,15 +97,11 @@ func (a *api) cancelOrder(r *http.Request) (any, error) {
 	return none{}, err
 }
 
-// refundOrder undoes a completed order. If a service is down, the state is undo-failed until the engine's retry succeeds.
+// refundOrder undoes an order, completed or not. If a service is down, the state is undo-failed until the engine's retry succeeds.
 func (a *api) refundOrder(r *http.Request) (any, error) {
 	s, err := a.engine.ByBusinessKey(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return nil, err
-	}
-	// Compensate could stop a running order after it has read its payment and before the step that can refund it.
-	if s.Running && s.Compensation == "" {
-		return nil, &statusError{http.StatusConflict, "the order is not complete; cancel it, or ask again later"}
 	}
 	if _, err := a.engine.Compensate(r.Context(), s.ID, nil); err != nil && !errors.Is(err, saga.ErrUndoRequested) {
 		return nil, err

@@ -36,6 +36,7 @@ var scenarios = []scenario{
 	{"paid, then cancelled", []action{place, pay, askToCancel}},
 	{"out of stock", []action{wantTooMany, pay, place}},
 	{"shipping fails", []action{useBadAddress, pay, place}},
+	{"refunded while it runs", []action{place, pay, askForRefund}},
 	{"refunded after shipping", []action{pay, place, awaitEnd, askForRefund}},
 }
 

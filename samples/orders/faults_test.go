@@ -129,7 +129,6 @@ func playThroughFaults(t *testing.T, driver string, newDatabase func(testing.TB)
 }
 
 // checkLog checks that every saga has ended as its customer was told, and that no signal still waits for its saga.
-// The log may list a payment as unread although the webhook got ErrEnded and refunded it, so only the books judge payments.
 func checkLog(t *testing.T, logDB *sql.DB, replica string, customers []*customer) {
 	for _, state := range []sagalog.State{
 		sagalog.StateRunning, sagalog.StateSucceeded, sagalog.StateUndone, sagalog.StateHalted, sagalog.StateUndoFailed,
@@ -138,7 +137,12 @@ func checkLog(t *testing.T, logDB *sql.DB, replica string, customers []*customer
 		require.NoError(t, err)
 		assert.NoError(t, checkList(listed, state, customers))
 	}
-	early, err := sagalog.EarlySignals(t.Context(), sagalog.Config{DB: logDB}, "000001")
+	for s, err := range sagalog.List(t.Context(), sagalog.Config{DB: logDB}, sagalog.Filter{UnreadSignals: true}) {
+		require.NoError(t, err)
+		// A replica may have been killed after it stored a late signal. The webhook was then repeated, and refused.
+		t.Logf("order %s lists unread signals, which the books must account for: %v", s.BusinessKey, s.UnreadSignals)
+	}
+	early, err := sagalog.EarlySignals(t.Context(), sagalog.Config{DB: logDB}, "")
 	require.NoError(t, err)
 	assert.Empty(t, early)
 }
