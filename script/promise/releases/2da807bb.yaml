@@ -6,6 +6,8 @@ differences:
     corrects: a RequiresNew transaction waited for the transaction that it had suspended; its begin now names that one
 
 reworded:
+  saga:
+    'strings.Repeat("k", 49)': 'strings.Repeat("k", 256)' # a saga in code now takes a business key of up to 255 characters
   client:
     '"no preset 2: the newest of this SDK is 1": {Preset: 2}': '"no preset 3: the newest of this SDK is 2": {Preset: 3}'
 

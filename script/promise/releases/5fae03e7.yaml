@@ -43,6 +43,8 @@ shared:
   internal/inflight: internal/inflight
 
 reworded:
+  saga:
+    'strings.Repeat("k", 49)': 'strings.Repeat("k", 256)' # a saga in code now takes a business key of up to 255 characters
   cmd/qiao:
     "retry-max: 1 hour": "retry-max: an hour" # the first was refused; the test would wait minutes for that
   datasource/at:

@@ -25,6 +25,10 @@ differences:
     output: 'Should be empty, but was map\[qiao-inside:[^ ]*\]'
     corrects: a RequiresNew transaction waited for the transaction that it had suspended; its begin now names that one
 
+reworded:
+  saga:
+    'strings.Repeat("k", 49)': 'strings.Repeat("k", 256)' # a saga in code now takes a business key of up to 255 characters
+
 shared:
   internal/claim: client/internal/claim
   internal/exactjson: internal/exactjson
