@@ -59,7 +59,7 @@ const (
 	KeptUndoRecords = preset.KeptUndoRecords
 	// SettledSagas applies to saga engines that have this client as their coordinator. When a saga succeeds, they undo its
 	// steps whose outcome is unknown, and retry that until it succeeds. They also refuse a wait that is not shorter than its
-	// saga's time-out. An engine without a coordinator selects the same with saga.Config.Preset.
+	// saga's time-out, and log the result of a step together with the start of the next one. An engine without a coordinator selects the same with saga.Config.Preset.
 	SettledSagas = preset.SettledSagas
 )
 

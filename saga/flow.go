@@ -61,8 +61,8 @@ func (f *Flow[In, Out]) program() *code.Program {
 		OnUnreadSignal: f.OnUnreadSignal}
 }
 
-// Step calls do, at least once, and returns its result. The result is in the log before the saga makes its next call or
-// ends. If the saga fails later, or is rolled back, undo is called with the result: the last step first. undo may be nil.
+// Step calls do, at least once, and returns its result when that is in the log. Under preset 2 it returns earlier, and the
+// result is logged together with the saga's next call or its end. If the saga fails later, or is rolled back, undo is called with the result: the last step first. undo may be nil.
 //
 // After an error the step is in doubt: the function gets the error as a *StepError,
 // and undo is called with the zero value, and must succeed if nothing was done. Wrap

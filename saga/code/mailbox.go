@@ -43,6 +43,9 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	if !errors.Is(err, sagalog.ErrNotFound) {
 		return "", err
 	}
+	if !e.hasMailboxes() {
+		return "", fmt.Errorf("%w, and a %T cannot keep a signal for a saga that has not started; it must implement sagalog.Lister", err, e.Store)
+	}
 	row.InstanceID = sagalog.Mailbox(e.Tenant, key)
 	row.ServiceName = e.Tenant
 	row.BusinessKey = clip.EllipsisRunes(key, history.KeyColumn)
@@ -69,9 +72,15 @@ func (e *Engine) signalByKey(ctx context.Context, key, name string, payload any,
 	return log.Instance.ID, e.checkStillOpen(ctx, addressedTo(log.Instance, row), isNew)
 }
 
+// hasMailboxes reports whether the store takes signals for an instance that does not exist.
+func (e *Engine) hasMailboxes() bool {
+	_, ok := e.Store.(sagalog.Lister)
+	return ok
+}
+
 // signalAddresses returns the ids under which an instance's signals can be stored: its own, and that of its mailbox.
-func signalAddresses(i *machine.Instance) []string {
-	if i.BusinessKey == "" {
+func (e *Engine) signalAddresses(i *machine.Instance) []string {
+	if i.BusinessKey == "" || !e.hasMailboxes() {
 		return []string{i.ID}
 	}
 	return []string{i.ID, sagalog.Mailbox(i.Tenant, i.BusinessKey)}

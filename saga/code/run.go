@@ -381,7 +381,7 @@ func (r *run) launch(ctx context.Context, cmd *command) {
 	})
 }
 
-// record adds the end of a command to the history. It is written with the next batch.
+// record adds the end of a command to the history, and to the log.
 func (r *run) record(ctx context.Context, end completion) error {
 	if end.fatal != nil {
 		return end.fatal

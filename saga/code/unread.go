@@ -124,7 +124,7 @@ func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 		}
 		for _, c := range some {
 			var signals []*machine.Row
-			for _, address := range signalAddresses(c.instance) {
+			for _, address := range e.signalAddresses(c.instance) {
 				signals = append(signals, unread[address]...)
 			}
 			e.finishCheck(ctx, c, e.handleUnread(ctx, c, signals))
@@ -136,7 +136,7 @@ func (e *Engine) checkEnded(ctx context.Context, due func(signalCheck) bool) {
 func (e *Engine) readUnread(ctx context.Context, checks []signalCheck) (map[string][]*machine.Row, error) {
 	var addresses []string
 	for _, c := range checks {
-		addresses = append(addresses, signalAddresses(c.instance)...)
+		addresses = append(addresses, e.signalAddresses(c.instance)...)
 	}
 	unread := map[string][]*machine.Row{}
 	err := e.Poll(ctx, "unread signals", func() error {

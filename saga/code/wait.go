@@ -88,7 +88,7 @@ func (r *run) fillInbox(ctx context.Context) error {
 	if len(names) == 0 {
 		return nil
 	}
-	rows, err := r.Log().SignalsOf(ctx, signalAddresses(r.inst), names)
+	rows, err := r.Log().SignalsOf(ctx, r.e.signalAddresses(r.inst), names)
 	if early := earlyOf(r.inst, rows); len(early) > 0 {
 		if err := r.e.passOn(r.inst, early, func(b *machine.Batch) error { return r.write(ctx, b) }); err != nil {
 			return err

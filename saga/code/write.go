@@ -11,9 +11,10 @@ import (
 	"github.com/qiao-tx/qiao/saga/sagalog"
 )
 
-// The function gets the result of a command before that result is in the log. This is safe because the function is
-// deterministic and has no effects: its next call waits for a write, and that write carries the result too. So a step
-// costs one write instead of two.
+// Under preset 2, the function gets the result of a command before that result is in the log. This is safe because the
+// function is deterministic and has no effects: its next call waits for a write, and that write carries the result too.
+// So a step costs one write instead of two. Without the preset the result is written first, because earlier releases have
+// promised that, and a function with effects of its own may rely on it.
 
 // maxHold is how long a result waits for the next write. That comes within microseconds, unless the function blocks or the
 // coordinator is slow to register a branch. A crash during such a delay should not repeat the step.
@@ -27,8 +28,11 @@ type heldResult struct {
 	written chan error
 }
 
-// hold keeps the rows of a result for the next write.
+// hold keeps the rows of a result for the next write, or writes them now.
 func (r *run) hold(ctx context.Context, rows []*machine.Row) error {
+	if !r.SettlesSagas() {
+		return r.write(ctx, &machine.Batch{Done: rows})
+	}
 	if err := r.flush(ctx); err != nil {
 		return err
 	}

@@ -63,6 +63,7 @@ type Config struct {
 	FloatNumbers bool
 	// Preset selects a set of safe defaults. Use 2: the engine then undoes the steps in doubt when their saga succeeds,
 	// retries failed undos without a coordinator too, and refuses a wait that is not shorter than its saga's time-out.
+	// It also logs the result of a step together with the start of the next one, which saves round trips.
 	// The retries need a Store that keeps notices, which sagalog.Memory does not. Preset 1 does none of these.
 	// Default: the preset of the Coordinator's client, or none.
 	Preset int

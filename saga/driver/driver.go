@@ -90,6 +90,12 @@ func New(ctx context.Context, cfg Config) (*Driver, error) {
 	if store, ok := d.Store.(sagalog.Releaser); ok {
 		store.AdoptExcept(d.hasRefused)
 	}
+	if store, ok := d.Store.(sagalog.Owner); ok {
+		store.OnOrphan(func(i *machine.Instance) {
+			d.Logger.Warn("saga: resuming a saga that an earlier release has left without an owner",
+				"saga", i.ID, "business_key", i.BusinessKey, "last_resumed", i.Updated)
+		})
+	}
 	d.board, _ = d.Store.(sagalog.NoticeBoard)
 	d.failures = newFailures(d.Logger)
 	d.reports = reports{unsent: map[string]report{}}

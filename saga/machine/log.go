@@ -2,6 +2,7 @@ package machine
 
 import (
 	"cmp"
+	"reflect"
 	"strconv"
 	"strings"
 	"time"
@@ -160,6 +161,9 @@ func (b *Batch) In(log *Log) bool {
 		return r.Finished() && r.Status == b.Done[0].Status
 	case len(b.Again) > 0:
 		r := row(b.Again[0].ID)
+		if attempt, ok := b.Again[0].Input.(map[string]any); ok && !reflect.DeepEqual(r.Input, attempt) {
+			return false // the row of a retried step in code stays unfinished, and only its input changes
+		}
 		return r.ID != "" && !r.Finished()
 	}
 	return false

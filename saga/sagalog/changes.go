@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/clip"
@@ -18,6 +17,8 @@ import (
 type request struct {
 	conditions []condition
 	changes    []change
+	// fromRun means that the caller is a running saga, which settles an unknown outcome by itself.
+	fromRun bool
 }
 
 // requestOf turns a Batch into a request. The error is ErrValue if the tables do not accept one of its values.
@@ -205,7 +206,7 @@ func (s *SQL) failure(f *machine.Failure) any {
 // checkLimits returns an ErrValue if a parameter exceeds its column, or all of them a packet.
 func (s *SQL) checkLimits(kind changeKind, args []any) error {
 	f := templates[kind]
-	table := strings.Replace(f.table, "{p}", s.cfg.TablePrefix, 1)
+	table := s.tableName(f.table)
 	for n, column := range f.columns {
 		text, _ := args[n].(string)
 		if over, unit := s.limits.columns[table+"."+column].excess(text); over > 0 {

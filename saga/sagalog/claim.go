@@ -32,15 +32,17 @@ type releasedSaga struct {
 }
 
 // claimReleased moves this node's share of the released sagas to it, and returns their ids. Another node may have been
-// faster for some of those.
-func (s *SQL) claimReleased(ctx context.Context) (ids []string, err error) {
-	released, err := s.releasedByOthers(ctx)
+// faster for some of those. A node that is starting takes them all: it probably replaces the one that has released them.
+func (s *SQL) claimReleased(ctx context.Context, starting bool) (ids []string, err error) {
+	share, err := s.releasedByOthers(ctx)
 	if err != nil {
 		return nil, err
 	}
-	share, err := s.shareOf(ctx, released)
-	if err != nil {
-		return nil, err
+	if !starting {
+		share, err = s.shareOf(ctx, share)
+		if err != nil {
+			return nil, err
+		}
 	}
 	byPlaceholder := map[string][]string{}
 	for _, saga := range share {

@@ -90,11 +90,28 @@ func (s *SQL) conditionsOf(group []request, epoch int64) []condition {
 	return append(all, condition{nodeInEpoch, []any{s.cfg.Node, epoch}})
 }
 
-// lockClause returns the clause with which a transaction reads the row of a condition.
-func (s *SQL) lockClause(kind conditionKind) string {
+// A statement that waits for the lock of an instance still reads the other tables as they were when it began. It would miss
+// a request to undo that the holder of the lock has stored. So either the instances are locked by a statement of their own,
+// or the one statement does not wait: a locked instance then fails its condition, and the group is sent again in stages.
+const (
+	waitForLocks = ""
+	skipLocked   = " SKIP LOCKED"
+)
+
+// stages splits sorted conditions into those that lock instances, and the others.
+func stages(conditions []condition) [][]condition {
+	n := slices.IndexFunc(conditions, func(c condition) bool { return c.kind > instanceRunning })
+	if n <= 0 {
+		return [][]condition{conditions}
+	}
+	return [][]condition{conditions[:n], conditions[n:]}
+}
+
+// lockClause returns the clause with which a transaction reads the row of a condition. ifLocked is waitForLocks or skipLocked.
+func (s *SQL) lockClause(kind conditionKind, ifLocked string) string {
 	switch kind {
 	case instanceUnchanged, instanceRunning:
-		return s.forUpdate()
+		return s.forUpdate() + ifLocked
 	case nodeInEpoch:
 		return s.forShare()
 	}
@@ -115,11 +132,11 @@ func predicate(kind conditionKind, lockClause string) string {
 const maxConditions = 400
 
 // conjunction returns the expression that locks the rows of the conditions, and is true if they all hold.
-func (s *SQL) conjunction(conditions []condition) statement {
+func (s *SQL) conjunction(conditions []condition, ifLocked string) statement {
 	var predicates []string
 	var args []any
 	for _, c := range conditions {
-		predicates = append(predicates, predicate(c.kind, s.lockClause(c.kind)))
+		predicates = append(predicates, predicate(c.kind, s.lockClause(c.kind, ifLocked)))
 		args = append(args, c.key...)
 	}
 	return statement{strings.Join(predicates, " AND "), args}

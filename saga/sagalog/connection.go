@@ -132,8 +132,7 @@ const pingAfter = 5 * time.Millisecond
 // fail with an unknown outcome then. A running saga gets over that by itself, so the extra round trip is spent only on
 // writes that have no run behind them and return their error to the application, such as a start or a signal.
 func (c *connection) pingIfIdle(ctx context.Context, group []request) error {
-	fromApplication := func(r request) bool { return len(r.conditions) == 0 || r.conditions[0].kind != instanceUnchanged }
-	if time.Since(c.lastUsed) < pingAfter || !slices.ContainsFunc(group, fromApplication) {
+	if time.Since(c.lastUsed) < pingAfter || !slices.ContainsFunc(group, func(r request) bool { return !r.fromRun }) {
 		return nil
 	}
 	ctx, cancel := c.limit(ctx)
@@ -174,16 +173,22 @@ func (c *connection) transact(ctx context.Context, group []request, epoch int64,
 	if mode == patient {
 		before, after = before[:len(before)-1], before[len(before)-1:]
 	}
+	checks, ifLocked := stages(before), waitForLocks
+	if mode == packed && c.store.upsertsRows && len(before) <= maxConditions {
+		checks, ifLocked = [][]condition{before}, skipLocked
+	}
 	return c.inTransaction(ctx, func(ctx context.Context) error {
-		if err := c.check(ctx, before); err != nil {
-			return err
+		for _, stage := range checks {
+			if err := c.check(ctx, stage, ifLocked); err != nil {
+				return err
+			}
 		}
 		for _, st := range c.store.statementsOf(group) {
 			if _, err := c.exec(ctx, st); err != nil {
 				return err
 			}
 		}
-		return c.check(ctx, after)
+		return c.check(ctx, after, waitForLocks)
 	})
 }
 
@@ -199,9 +204,9 @@ func (c *connection) inTransaction(ctx context.Context, f func(context.Context) 
 }
 
 // check locks the rows of the conditions, and returns errCondition unless they all hold.
-func (c *connection) check(ctx context.Context, conditions []condition) error {
+func (c *connection) check(ctx context.Context, conditions []condition, ifLocked string) error {
 	for some := range slices.Chunk(conditions, maxConditions) {
-		all := c.store.conjunction(some)
+		all := c.store.conjunction(some, ifLocked)
 		var holds bool
 		if err := c.scan(ctx, statement{"SELECT " + all.text, all.args}, &holds); err != nil {
 			return err
@@ -286,7 +291,32 @@ func (c *connection) scan(ctx context.Context, st statement, into ...any) error 
 	return prepared.QueryRowContext(ctx, st.args...).Scan(into...)
 }
 
-func (c *connection) prepare(ctx context.Context, text string) (*sql.Stmt, error) {
+// runner executes one statement.
+type runner interface {
+	ExecContext(ctx context.Context, args ...any) (sql.Result, error)
+	QueryRowContext(ctx context.Context, args ...any) *sql.Row
+}
+
+// unprepared leaves it to the driver whether a statement is prepared.
+type unprepared struct {
+	conn *sql.Conn
+	text string
+}
+
+func (u unprepared) ExecContext(ctx context.Context, args ...any) (sql.Result, error) {
+	return u.conn.ExecContext(ctx, u.text, args...)
+}
+
+func (u unprepared) QueryRowContext(ctx context.Context, args ...any) *sql.Row {
+	return u.conn.QueryRowContext(ctx, u.text, args...)
+}
+
+// prepare returns the runner of a statement. On PostgreSQL it prepares nothing: pgx has a cache of its own, which its users
+// turn off behind a pooler that cannot keep prepared statements.
+func (c *connection) prepare(ctx context.Context, text string) (runner, error) {
+	if c.store.dialect == postgresql {
+		return unprepared{c.conn, c.store.q(text)}, nil
+	}
 	for n, p := range slices.Backward(c.prepared) {
 		if p.text == text {
 			c.prepared = append(slices.Delete(c.prepared, n, n+1), p)

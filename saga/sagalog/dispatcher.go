@@ -16,6 +16,11 @@ const (
 	spareIdle = 2 * time.Second
 	// spareTimeout bounds the attempt to open such a connection, and is the pause after a failed attempt.
 	spareTimeout = time.Second
+	// slowRead is how long a query may take before it counts as waiting for a connection, as it does behind a pooler that
+	// has none left.
+	slowRead = 500 * time.Millisecond
+	// shortagePause is how long no spare connections are used after somebody has waited for a connection.
+	shortagePause = 30 * time.Second
 )
 
 // dispatcher is the group commit. It hands the waiting entries to an idle connection as one group, and sends the
@@ -34,6 +39,13 @@ type dispatcher struct {
 
 	heartbeatDue, heartbeatRunning bool
 	connecting                     bool
+
+	// readSlots is how many places of the store's semaphore for reads the spare connections have taken. So the store needs
+	// no more connections at its peak than it would without them.
+	readSlots int
+	// waits is the last count of waits for a connection, and shortUntil is the end of the shortagePause.
+	waits      int64
+	shortUntil time.Time
 }
 
 func (s *SQL) newDispatcher() *dispatcher {
@@ -41,10 +53,37 @@ func (s *SQL) newDispatcher() *dispatcher {
 	if limit := s.cfg.DB.Stats().MaxOpenConnections; limit > 0 { // leave most of a limited pool to the application
 		writers = min(max(limit/4, 1), maxWriters)
 	}
-	if s.dialect == sqlite {
+	if s.dialect == sqlite || s.shape.serializable {
 		writers = 1
 	}
-	return &dispatcher{s: s, writers: writers, idle: []*connection{s.newConnection()}, open: 1, finished: make(chan func())}
+	return &dispatcher{s: s, writers: writers, idle: []*connection{s.newConnection()}, open: 1, finished: make(chan func()),
+		waits: s.countWaits()}
+}
+
+func (s *SQL) countWaits() int64 { return s.cfg.DB.Stats().WaitCount + s.slowReads.Load() }
+
+// allowed returns how many connections may write now. The application and the reads come first: if one of them has had to
+// wait for a connection, the dispatcher gives its spare ones back.
+func (d *dispatcher) allowed() int {
+	if waits := d.s.countWaits(); waits != d.waits {
+		d.waits = waits
+		d.shortUntil = time.Now().Add(shortagePause)
+	}
+	if time.Now().Before(d.shortUntil) {
+		return 1
+	}
+	return d.writers
+}
+
+// takeReadSlot reports whether the semaphore for reads has a free place, and takes it.
+func (d *dispatcher) takeReadSlot() bool {
+	select {
+	case d.s.reading <- struct{}{}:
+		d.readSlots++
+		return true
+	default:
+		return false
+	}
 }
 
 // run dispatches until ctx ends, and then closes all connections.
@@ -84,6 +123,9 @@ func (d *dispatcher) close() {
 	for _, c := range d.idle {
 		c.drop()
 	}
+	for range d.readSlots {
+		<-d.s.reading
+	}
 }
 
 // dispatch gives the idle connections work.
@@ -102,7 +144,7 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	if len(d.idle) > 0 || d.connecting || d.s.dialect == sqlite {
 		return
 	}
-	if d.heartbeatDue || len(d.queue) > 0 && d.open < d.writers {
+	if d.heartbeatDue || len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
 		d.openSpare(ctx)
 	}
 }
@@ -122,7 +164,7 @@ func (d *dispatcher) start(job func(*connection) (finish func())) {
 
 // takeBack makes a connection idle. It closes one that has failed or is surplus, unless that is the last.
 func (d *dispatcher) takeBack(c *connection) {
-	if d.open > 1 && (c.conn == nil || d.open > d.writers && !d.heartbeatDue) {
+	if d.open > 1 && (c.conn == nil || d.open > d.allowed() && !d.heartbeatDue) {
 		d.closeSpare(c)
 		return
 	}
@@ -131,11 +173,15 @@ func (d *dispatcher) takeBack(c *connection) {
 
 func (d *dispatcher) closeSpare(c *connection) {
 	d.open--
+	if d.readSlots >= d.open {
+		d.readSlots--
+		<-d.s.reading
+	}
 	d.s.stopped.Go(c.drop) // which may wait for the network
 }
 
 func (d *dispatcher) closeSpares() {
-	for d.open > 1 && len(d.idle) > 0 && time.Since(d.idle[0].lastUsed) > spareIdle {
+	for d.open > 1 && len(d.idle) > 0 && (d.open > d.allowed() || time.Since(d.idle[0].lastUsed) > spareIdle) {
 		d.closeSpare(d.idle[0])
 		d.idle = d.idle[1:]
 	}
@@ -149,7 +195,9 @@ func (d *dispatcher) openSpare(ctx context.Context) {
 	d.start(func(c *connection) func() {
 		attempt, cancel := context.WithTimeout(ctx, spareTimeout)
 		defer cancel()
-		if c.connect(attempt) != nil {
+		// A pooler accepts the login, and only lets the first statement wait for a server.
+		if c.connect(attempt) != nil || c.conn.PingContext(attempt) != nil {
+			c.drop()
 			<-attempt.Done()
 		}
 		return func() { d.connecting = false }
@@ -185,8 +233,14 @@ func (d *dispatcher) startGroup(ctx context.Context) {
 func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 	limit := maxInFlight / d.writers
 	claimed := map[exclusiveKey]bool{}
-	for ; len(d.queue) > 0; d.queue = d.queue[1:] {
+	var skipped []*entry
+	for ; len(d.queue) > 0 && len(skipped) < limit; d.queue = d.queue[1:] {
 		e := d.queue[0]
+		// On MySQL only steps have a single statement. In a group with other writes they would need a whole transaction.
+		if d.s.upsertsRows && len(group) > 0 && e.changesOnlyRows() != group[0].changesOnlyRows() {
+			skipped = append(skipped, e)
+			continue
+		}
 		if e.groupLimit > 0 {
 			limit = min(limit, e.groupLimit)
 		}
@@ -201,6 +255,7 @@ func (d *dispatcher) takeGroup(term int64) (group []*entry) {
 			group = append(group, e)
 		}
 	}
+	d.queue = slices.Insert(d.queue, 0, skipped...)
 	return group
 }
 

@@ -81,6 +81,12 @@ func (e *epochs) confirm(stored int64) bool {
 	return n >= 0 || stored == e.current
 }
 
+func (e *epochs) isAdopting() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.adopting
+}
+
 func (e *epochs) nextTerm() {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -16,11 +16,12 @@ import (
 // Adopt implements Store. It takes three kinds of sagas: those of dead nodes, a fair share of the released ones, and
 // those that have no owner at all.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
+	starting := !s.epochs.isAdopting()
 	ids, locked, err := s.adopt(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: take over from nodes that have died: %w", err)
 	}
-	released, err := s.claimReleased(ctx)
+	released, err := s.claimReleased(ctx, starting)
 	if err != nil {
 		return nil, fmt.Errorf("saga log: claim released sagas: %w", err)
 	}

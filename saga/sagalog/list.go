@@ -18,7 +18,7 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Lister is a Store that can list its sagas.
+// Lister is a Store that can list its sagas. Its Write and Signals also accept the id of a [Mailbox] in place of an instance's.
 type Lister interface {
 	// List yields the sagas that match a filter, in descending order of their ids, which is the newest first. It reads
 	// them in pages, so stopping early is cheap. An error ends the sequence.

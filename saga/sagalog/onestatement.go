@@ -39,31 +39,30 @@ func (s *SQL) pack(build oneStatement, group []request, epoch int64) (statement,
 	return packed, ok && len(packed.text)+size(packed.args) < s.limits.packet/2
 }
 
-// chooseOneStatement returns the first construct that the database, and any proxy before it, understands. It tries each
+// chooseOneStatement selects the first construct that the database, and any proxy before it, understands. It tries each
 // with a write that must be refused, because no node has a negative epoch.
-func (s *SQL) chooseOneStatement(ctx context.Context) oneStatement {
-	var candidates []oneStatement
-	switch {
-	case !s.session.limited:
-	case s.dialect == postgresql:
-		candidates = []oneStatement{s.withQueries}
-	case s.autocommits(ctx):
-		candidates = []oneStatement{s.compoundStatement, s.rowUpsert}
-	}
-	row := &machine.Row{ID: "probe", InstanceID: "probe", Name: "probe", Started: time.Now(), Status: machine.Running}
-	probe, err := s.requestOf(&machine.Batch{Guard: &machine.Instance{ID: "probe"}, Begun: []*machine.Row{row}})
-	if err != nil {
-		return nil
-	}
+func (s *SQL) chooseOneStatement(ctx context.Context) {
 	c := s.newConnection()
 	defer c.drop()
-	for _, build := range candidates {
+	understands := func(build oneStatement) bool {
+		row := &machine.Row{ID: "probe", InstanceID: "probe", Name: "probe", Started: time.Now(), Status: machine.Running}
+		probe, err := s.requestOf(&machine.Batch{Guard: &machine.Instance{ID: "probe"}, Begun: []*machine.Row{row}})
 		packed, ok := s.pack(build, []request{probe}, -1)
-		if ok && c.connect(ctx) == nil && errors.Is(c.sendPacked(ctx, packed), errCondition) {
-			return build
-		}
+		return err == nil && ok && c.connect(ctx) == nil && errors.Is(c.sendPacked(ctx, packed), errCondition)
 	}
-	return nil
+	switch {
+	case !s.session.limited || !s.shape.standard:
+	case s.dialect == postgresql:
+		if understands(s.withQueries) {
+			s.atOnce = s.withQueries
+		}
+	case !s.autocommits(ctx):
+	case understands(s.compoundStatement):
+		s.atOnce = s.compoundStatement
+	case understands(s.rowUpsert):
+		s.atOnce = s.rowUpsert
+		s.upsertsRows = true
+	}
 }
 
 // autocommits reports whether MySQL commits each statement outside of a transaction. A DSN can turn that off.
@@ -89,12 +88,14 @@ func (s *SQL) compoundStatement(group []request, conditions []condition) (statem
 	if len(groupByKind(group)[restartInstance]) > 0 {
 		return statement{}, false
 	}
-	check := s.conjunction(conditions)
 	var text strings.Builder
-	text.WriteString("BEGIN NOT ATOMIC DECLARE holds BOOL; DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; " +
-		"START TRANSACTION; SELECT " + check.text + " INTO holds; " +
-		fmt.Sprintf("IF NOT holds THEN SIGNAL SQLSTATE '45000' SET MYSQL_ERRNO = %d; END IF; ", mysqlNullRefused))
-	args := check.args
+	var args []any
+	text.WriteString("BEGIN NOT ATOMIC DECLARE holds BOOL; DECLARE EXIT HANDLER FOR SQLEXCEPTION BEGIN ROLLBACK; RESIGNAL; END; START TRANSACTION; ")
+	for _, stage := range stages(conditions) {
+		check := s.conjunction(stage, waitForLocks)
+		fmt.Fprintf(&text, "SELECT %s INTO holds; IF NOT holds THEN SIGNAL SQLSTATE '45000' SET MYSQL_ERRNO = %d; END IF; ", check.text, mysqlNullRefused)
+		args = append(args, check.args...)
+	}
 	for _, st := range s.statementsOf(group) {
 		text.WriteString(st.text + "; ")
 		args = append(args, st.args...)
@@ -111,18 +112,13 @@ const mysqlNullRefused = 1048
 // in which steps end and begin: one INSERT adds the new rows, and updates the others as duplicates.
 func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, bool) {
 	byKind := groupByKind(group)
-	for kind, changes := range byKind {
-		if len(changes) > 0 && changeKind(kind) != insertRow && changeKind(kind) != updateRow {
-			return statement{}, false
-		}
-	}
-	if touchesARowTwice(byKind) {
+	if slices.ContainsFunc(group, func(r request) bool { return !r.changesOnlyRows() }) || touchesARowTwice(byKind) {
 		return statement{}, false
 	}
 	columns := slices.Concat(templates[insertRow].columns, []string{"excep", "output_params"})
 	// The name of the first row is NULL, which fails the statement, unless the conditions hold. The derived table lets
 	// them read the table that is being written.
-	check := s.conjunction(conditions)
+	check := s.conjunction(conditions, skipLocked)
 	guard := "IF((SELECT holds FROM (SELECT " + check.text + " AS holds) AS checked), ?, NULL)"
 	var rows []string
 	var args []any
@@ -147,6 +143,11 @@ func (s *SQL) rowUpsert(group []request, conditions []condition) (statement, boo
 	return statement{"INSERT INTO " + rowTable + " (" + strings.Join(columns, ", ") + ") VALUES " + strings.Join(rows, ", ") +
 		" ON DUPLICATE KEY UPDATE status = IF(VALUES(gmt_end) IS NULL, NULL, VALUES(status)), gmt_end = VALUES(gmt_end), " +
 		"excep = VALUES(excep), output_params = VALUES(output_params), gmt_updated = VALUES(gmt_updated)", args}, len(rows) > 0
+}
+
+// changesOnlyRows reports whether the request only inserts and ends rows of steps or signals.
+func (r request) changesOnlyRows() bool {
+	return !slices.ContainsFunc(r.changes, func(c change) bool { return c.kind != insertRow && c.kind != updateRow })
 }
 
 // valuesOf returns the args of a change by their column.
@@ -211,7 +212,7 @@ func (s *SQL) withQueries(group []request, conditions []condition) (statement, b
 			violated = " IS NULL"
 		}
 		text += " AND NOT EXISTS (SELECT 1 FROM " + p.rows(r.table, keys) + " WHERE (SELECT 1 FROM " + r.table + " t WHERE " +
-			sameKey(r.key) + s.lockClause(kind) + ")" + violated + ")"
+			sameKey(r.key) + s.lockClause(kind, skipLocked) + ")" + violated + ")"
 	}
 	text += " AS holds)"
 	for kind, changes := range byKind {

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/qiao-tx/qiao/saga/machine"
@@ -136,7 +137,7 @@ func (o orphan) adoptable() bool { return o.inCode || goID.MatchString(o.ID) }
 
 // readOrphans lists the orphans among the instances that a condition selects.
 func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (all []orphan, err error) {
-	err = s.each(ctx, "SELECT i.id, i.machine_id, i.gmt_updated, "+isCode+" AS in_code FROM {p}state_machine_inst i WHERE "+condition+
+	err = s.each(ctx, "SELECT i.id, i.machine_id, i.business_key, i.gmt_updated, "+isCode+" AS in_code FROM {p}state_machine_inst i WHERE "+condition+
 		" AND i.is_running = ? AND i.parent_id IS NULL AND NOT EXISTS (SELECT 1 FROM qiao_saga_owner o WHERE o.machine_inst_id = i.id)",
 		append(args, true), func(r *record) error {
 			if o := (orphan{r.instance(), r.flag("in_code")}); o.inCode || time.Since(o.Updated) > javaTimeout {
@@ -150,6 +151,9 @@ func (s *SQL) readOrphans(ctx context.Context, condition string, args []any) (al
 // orphanSearch remembers the last scan for orphans. No index helps to find running instances, so the scan reads the whole
 // table. It therefore runs in the background, and the longer it takes, the less often.
 type orphanSearch struct {
+	// report is the function of OnOrphan.
+	report atomic.Pointer[func(*machine.Instance)]
+
 	mu  sync.Mutex
 	ids []string
 	// err is the failure of the last scan, until a caller has been told.
@@ -233,6 +237,9 @@ func (s *SQL) startScan(ctx context.Context) <-chan struct{} {
 	return o.running
 }
 
+// OnOrphan implements Owner.
+func (s *SQL) OnOrphan(f func(i *machine.Instance)) { s.orphans.report.Store(&f) }
+
 // claimOrphans makes this node the owner of the orphans that it can run, and returns their ids, also after an error.
 func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
 	orphans, err := s.findOrphans(ctx)
@@ -249,6 +256,9 @@ func (s *SQL) claimOrphans(ctx context.Context) (ids []string, err error) {
 		}
 		if err != nil {
 			return ids, err
+		}
+		if report := s.orphans.report.Load(); report != nil {
+			(*report)(o.Instance)
 		}
 		ids = append(ids, o.ID)
 	}

@@ -192,7 +192,9 @@ func (s *SQL) read(ctx context.Context, query string, args []any, f func(*sql.Ro
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	slow := time.AfterFunc(slowRead, func() { s.slowReads.Add(1) })
 	rows, err := s.cfg.DB.QueryContext(sqlctx.Bookkeeping(ctx), s.q(query), args...)
+	slow.Stop()
 	if err != nil {
 		return err
 	}

@@ -21,8 +21,8 @@ import (
 // Config says where a SQL store is and who uses it.
 type Config struct {
 	// DB is a MySQL, MariaDB, PostgreSQL or SQLite database with the tables of
-	// script/client/saga/db. The store keeps one connection of it for writing, and
-	// borrows up to four more under load.
+	// script/client/saga/db. The store keeps one connection of it for writing. Under
+	// load it borrows more, as long as nobody waits for one.
 	// Open SQLite with journal_mode(WAL) and busy_timeout.
 	DB *sql.DB
 	// Node names this process among those that share the tables: equal after a
@@ -91,6 +91,11 @@ type SQL struct {
 	dialect dialect
 	limits  limits
 	session session
+	shape   shape
+	// upsertsRows means that atOnce is rowUpsert, which also proves that the server has SKIP LOCKED.
+	upsertsRows bool
+	// slowReads counts the queries that have taken so long that they may be waiting for a connection.
+	slowReads atomic.Int64
 	// atOnce builds the single statement that writes a whole group. It is nil if the database has none.
 	atOnce  oneStatement
 	epochs  epochs
@@ -138,7 +143,11 @@ func OpenSQL(ctx context.Context, cfg Config) (*SQL, error) {
 		return nil, err
 	}
 	s.session = s.chooseSession(ctx)
-	s.atOnce = s.chooseOneStatement(ctx)
+	s.shape, err = s.readShape(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("saga log: read the keys and types of the tables: %w", err)
+	}
+	s.chooseOneStatement(ctx)
 	if err := s.join(ctx); err != nil {
 		return nil, fmt.Errorf("saga log: node %s: %w", s.cfg.Node, err)
 	}

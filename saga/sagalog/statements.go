@@ -143,7 +143,7 @@ func (s *SQL) statementOf(changes []change) statement {
 	keys := argsFrom(changes, len(t.columns))
 	// For a list of keys MySQL may prefer to scan a small table, and would then lock the rows of other nodes.
 	hint := ""
-	if s.dialect == mysql && len(changes) > 1 {
+	if s.dialect == mysql && s.shape.standard && len(changes) > 1 {
 		hint = " FORCE INDEX (PRIMARY)"
 	}
 	switch {

@@ -124,6 +124,8 @@ type Releaser interface {
 type Owner interface {
 	// Owns reports whether this node is the owner of a running saga.
 	Owns(ctx context.Context, id string) (bool, error)
+	// OnOrphan makes Adopt call f for each saga that had no owner at all, before it returns that saga.
+	OnOrphan(f func(i *machine.Instance))
 }
 
 // Pruner is a Store that can delete the nested instances which retries have left behind.

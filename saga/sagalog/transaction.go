@@ -118,10 +118,12 @@ func (s session) transact(exec func(statement string) error, f func() error) err
 		}
 		return err
 	}
-	if err := exec("COMMIT"); err != nil {
+	const serializationFailure = "40001" // PostgreSQL has then rolled the transaction back
+	err := exec("COMMIT")
+	if err != nil && sqlerr.SQLState(err) != serializationFailure {
 		return fmt.Errorf("%w: %w", ErrUnanswered, err)
 	}
-	return nil
+	return err
 }
 
 // discard closes a connection that must not return to the pool.

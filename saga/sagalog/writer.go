@@ -39,6 +39,7 @@ func (s *SQL) Write(ctx context.Context, b *machine.Batch) error {
 	if err != nil {
 		return fmt.Errorf("saga log: %w", err)
 	}
+	r.fromRun = b.Guard != nil || b.Note != nil || b.Finish != nil
 	err = s.submit(ctx, r)
 	if err == nil && b.Restart != nil {
 		s.adopted.remove(b.Restart.ID)
@@ -88,6 +89,9 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 	case err := <-e.done:
 		return err
 	case <-s.closed:
+		if s.abandon(e) {
+			return fmt.Errorf("%w: %w", ErrClosed, ErrUnanswered)
+		}
 		return ErrClosed
 	case <-ctx.Done():
 	}
@@ -96,11 +100,19 @@ func (s *SQL) writeGrouped(ctx context.Context, r request, term int64) error {
 		return err
 	case <-time.After(writeGrace):
 	}
-	if e.state.Swap(abandoned) == queued {
-		return notWritten(ctx)
+	if s.abandon(e) {
+		return fmt.Errorf("saga log: %w: %w", ErrUnanswered, context.Cause(ctx))
 	}
-	s.doubts.Add(1)
-	return fmt.Errorf("saga log: %w: %w", ErrUnanswered, context.Cause(ctx))
+	return notWritten(ctx)
+}
+
+// abandon keeps an entry from being sent, and reports whether it has been sent already, so that it may still take effect.
+func (s *SQL) abandon(e *entry) bool {
+	sent := e.state.Swap(abandoned) == sending
+	if sent {
+		s.doubts.Add(1)
+	}
+	return sent
 }
 
 func notWritten(ctx context.Context) error {

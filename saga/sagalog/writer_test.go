@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -29,6 +30,8 @@ type network struct {
 	delayWith atomic.Pointer[string]
 	// deliver sends the delayed packet, and waits for the server's answer.
 	deliver chan func()
+	// onWrite is called before a packet is sent.
+	onWrite atomic.Pointer[func(packet []byte)]
 
 	mu    sync.Mutex
 	conns []net.Conn
@@ -66,6 +69,9 @@ var errBroken = errors.New("connection reset")
 func (c *delayingConn) Write(p []byte) (int, error) {
 	if c.broken.Load() {
 		return 0, errBroken
+	}
+	if f := c.network.onWrite.Load(); f != nil {
+		(*f)(p)
 	}
 	text := c.network.delayWith.Load()
 	if text == nil || !bytes.Contains(p, []byte(*text)) || !c.network.delayWith.CompareAndSwap(text, nil) {
@@ -226,39 +232,177 @@ func TestARefusedValueFailsOnlyItsOwnWrite(t *testing.T) {
 
 // The rows of a group share statements. Each must still get its own values, whatever bytes those have.
 func TestAGroupKeepsItsValuesApart(t *testing.T) {
-	inEachDatabase(t, func(t *testing.T, db *sql.DB) {
+	inEachDatabase(t, func(t *testing.T, db *sql.DB) { writeAndReadMany(t, joinAs(t, db, "a")) })
+}
+
+func writeAndReadMany(t *testing.T, s *sagalog.SQL) {
+	var all sync.WaitGroup
+	for n := range 100 {
+		all.Go(func() {
+			i := instance(fmt.Sprintf(`saga %d ' " \ ? 桥`, n))
+			rows := []*machine.Row{step("first", i), step("second", i)}
+			end := func(r *machine.Row) []*machine.Row {
+				r.Status = machine.Succeeded
+				r.Ended = began.Add(time.Duration(n) * time.Second)
+				r.Output = fmt.Sprint(i.ID, r.ID, "\x00 \u2028 𝄞")
+				if n%2 == 0 {
+					r.Failure = failure()
+				}
+				return []*machine.Row{r}
+			}
+			assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i, Begun: rows[:1]}))
+			assert.NoError(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(rows[0]), Begun: rows[1:]}))
+			assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Begun: []*machine.Row{step("first", i)}}), sagalog.ErrExists)
+			assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(step("unknown", i))}), sagalog.ErrNotFound)
+			i.Live = false
+			i.Status = machine.Succeeded
+			i.Ended = rows[0].Ended
+			i.EndParams = map[string]any{"n": int64(n)}
+			i.Failure = rows[0].Failure
+			assert.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: i, Done: end(rows[1])}))
+			log, err := s.Load(t.Context(), i.ID)
+			if assert.NoError(t, err) {
+				assert.Equal(t, &machine.Log{Instance: i, Rows: rows}, log)
+			}
+		})
+	}
+	all.Wait()
+	assert.Empty(t, interrupted(t, s))
+}
+
+func TestAWriteThatWasSentBeforeCloseHasAnUnknownOutcome(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
 		s := joinAs(t, db, "a")
-		var all sync.WaitGroup
-		for n := range 100 {
-			all.Go(func() {
-				i := instance(fmt.Sprintf(`saga %d ' " \ ? 桥`, n))
-				rows := []*machine.Row{step("first", i), step("second", i)}
-				end := func(r *machine.Row) []*machine.Row {
-					r.Status = machine.Succeeded
-					r.Ended = began.Add(time.Duration(n) * time.Second)
-					r.Output = fmt.Sprint(i.ID, r.ID, "\x00 \u2028 𝄞")
-					if n%2 == 0 {
-						r.Failure = failure()
-					}
-					return []*machine.Row{r}
-				}
-				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i, Begun: rows[:1]}))
-				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(rows[0]), Begun: rows[1:]}))
-				assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Begun: []*machine.Row{step("first", i)}}), sagalog.ErrExists)
-				assert.ErrorIs(t, s.Write(t.Context(), &machine.Batch{Guard: i, Done: end(step("unknown", i))}), sagalog.ErrNotFound)
-				i.Live = false
-				i.Status = machine.Succeeded
-				i.Ended = rows[0].Ended
-				i.EndParams = map[string]any{"n": int64(n)}
-				i.Failure = rows[0].Failure
-				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Finish: i, Done: end(rows[1])}))
-				log, err := s.Load(t.Context(), i.ID)
-				if assert.NoError(t, err) {
-					assert.Equal(t, &machine.Log{Instance: i, Rows: rows}, log)
-				}
-			})
+		sent, closed := make(chan struct{}), make(chan struct{})
+		n.onWrite.Store(new(func(packet []byte) {
+			if bytes.Contains(packet, []byte("the last signal")) {
+				close(sent)
+				<-closed
+			}
+		}))
+		written := make(chan error, 1)
+		go func() {
+			written <- s.Write(t.Context(), &machine.Batch{Begun: []*machine.Row{step("the last signal", instance("saga"))}})
+			close(closed)
+		}()
+		<-sent
+		require.NoError(t, s.Close())
+		assert.ErrorIs(t, <-written, sagalog.ErrUnanswered)
+	})
+}
+
+// The faster statements assume Seata's keys and types, so they must not be used on tables that differ.
+func TestTablesThatAnAdministratorHasChanged(t *testing.T) {
+	for name, test := range map[string]struct {
+		database, prefix string
+		changes          []string
+	}{
+		"json columns": {"postgresql", "", []string{
+			"ALTER TABLE seata_state_inst ALTER output_params TYPE json USING output_params::json",
+			"ALTER TABLE seata_state_machine_inst ALTER start_params TYPE json USING start_params::json",
+		}},
+		"the key for partitions": {"mysql", "", []string{"ALTER TABLE seata_state_inst DROP PRIMARY KEY, ADD PRIMARY KEY (id, machine_inst_id, gmt_started)"}},
+		"views": {"mariadb", "v_", []string{
+			"CREATE VIEW v_state_inst AS SELECT * FROM seata_state_inst",
+			"CREATE VIEW v_state_machine_inst AS SELECT * FROM seata_state_machine_inst",
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			db := databases()[test.database](t)
+			for _, change := range test.changes {
+				execute(t, db, change)
+			}
+			writeAndReadMany(t, join(t, sagalog.Config{DB: db, TablePrefix: test.prefix}))
+		})
+	}
+}
+
+func TestConnectionSettingsOfPostgreSQL(t *testing.T) {
+	with := func(dsn, parameter string) string {
+		if strings.Contains(dsn, "?") {
+			return dsn + "&" + parameter
 		}
-		all.Wait()
-		assert.Empty(t, interrupted(t, s))
+		return dsn + "?" + parameter
+	}
+	t.Run("serializable", func(t *testing.T) {
+		t.Parallel()
+		writeAndReadMany(t, joinAs(t, open(t, "pgx", with(testenv.PostgreSQL(t), "default_transaction_isolation=serializable")), "a"))
+	})
+	t.Run("a pooler without prepared statements", func(t *testing.T) {
+		t.Parallel()
+		dsn := testenv.PgBouncer(t, testenv.PostgreSQL(t), "transaction")
+		writeAndReadMany(t, joinAs(t, open(t, "pgx", with(dsn, "default_query_exec_mode=exec")), "a"))
+	})
+}
+
+// The application needs all of its pool but the one connection that the store always keeps.
+func TestSpareConnectionsAreGivenBack(t *testing.T) {
+	db := databases()["postgresql"](t)
+	const pool = 16
+	db.SetMaxOpenConns(pool)
+	s := joinAs(t, db, "a")
+	load, stop := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer stop()
+	for range 16 {
+		writers.Go(func() {
+			for load.Err() == nil {
+				assert.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance(sagalog.NewID(time.Now()))}))
+			}
+		})
+	}
+	require.Eventually(t, func() bool { return db.Stats().InUse > 2 }, time.Minute, time.Millisecond)
+	patience, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	for range pool - 1 {
+		conn, err := db.Conn(patience)
+		require.NoError(t, err)
+		defer func() { _ = conn.Close() }()
+	}
+}
+
+// lockInstance begins a transaction that holds the lock of the instance "saga".
+func lockInstance(t *testing.T, db *sql.DB) *sql.Tx {
+	tx, err := db.BeginTx(t.Context(), nil)
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = tx.Rollback() })
+	var id string
+	require.NoError(t, tx.QueryRow("SELECT id FROM seata_state_machine_inst WHERE id = 'saga' FOR UPDATE").Scan(&id))
+	return tx
+}
+
+// awaitLockWait returns when a statement of the log waits for the lock of an instance.
+func awaitLockWait(t *testing.T, db *sql.DB) {
+	query := "SELECT COUNT(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()"
+	if _, isMySQL := db.Driver().(*mysql.MySQLDriver); isMySQL {
+		query = "SELECT COUNT(*) FROM information_schema.innodb_trx t JOIN information_schema.processlist p ON p.id = t.trx_mysql_thread_id " +
+			"WHERE trx_state = 'LOCK WAIT' AND p.db = DATABASE()"
+	}
+	require.Eventually(t, func() bool {
+		var waiting int
+		require.NoError(t, db.QueryRowContext(t.Context(), query).Scan(&waiting))
+		return waiting > 0
+	}, time.Minute, 150*time.Millisecond) // MySQL refreshes that table only after 100 ms without a reader
+}
+
+func TestAWriteSeesTheUndoRequestThatItHasWaitedFor(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, _ *network) {
+		s := joinAs(t, db, "a")
+		i := instance("saga")
+		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: i}))
+		request := &machine.Notice{Kind: machine.UndoRequested, Instance: i.ID, Tag: "undo"}
+		for _, b := range []*machine.Batch{{Guard: i, Begun: []*machine.Row{step("r", i)}, Unless: request}, {Finish: i, Unless: request}} {
+			execute(t, db, "DELETE FROM qiao_saga_owner")
+			requester := lockInstance(t, db)
+			written := make(chan error, 1)
+			go func() { written <- s.Write(t.Context(), b) }()
+			awaitLockWait(t, db)
+			_, err := requester.Exec("INSERT INTO qiao_saga_owner VALUES ('saga#undo', '(undo)')")
+			require.NoError(t, err)
+			require.NoError(t, requester.Commit())
+			assert.ErrorIs(t, <-written, sagalog.ErrUndoRequested)
+		}
 	})
 }

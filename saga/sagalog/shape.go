@@ -1,0 +1,81 @@
+package sagalog
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"github.com/qiao-tx/qiao/internal/sqlerr"
+)
+
+// shape is what the writer has to know about tables and settings that an administrator may have changed.
+type shape struct {
+	// standard means that the faster statements are correct for these tables. On MySQL they need the primary keys of Seata's
+	// script, which partitioning or a view changes. On PostgreSQL they need ordinary column types, and not json.
+	standard bool
+	// serializable means that PostgreSQL runs transactions at that level, where concurrent writers abort each other.
+	serializable bool
+}
+
+func (s *SQL) readShape(ctx context.Context) (shape, error) {
+	switch s.dialect {
+	case mysql:
+		standard, err := s.hasStandardKeys(ctx)
+		return shape{standard: standard}, err
+	case postgresql:
+		standard, err := s.hasStandardTypes(ctx)
+		if err != nil {
+			return shape{}, err
+		}
+		level, err := s.column(ctx, "SELECT current_setting('default_transaction_isolation')")
+		return shape{standard: standard, serializable: slices.Contains(level, "serializable")}, err
+	}
+	return shape{}, nil
+}
+
+// tableName returns the name of one of the tables, with its prefix.
+func (s *SQL) tableName(table string) string {
+	return strings.Replace(table, "{p}", s.cfg.TablePrefix, 1)
+}
+
+func (s *SQL) hasStandardKeys(ctx context.Context) (bool, error) {
+	for _, kind := range []changeKind{finishInstance, updateRow, deleteOwner} { // one for each table
+		t := templates[kind]
+		where, args := "table_schema = DATABASE() AND table_name = ?", []any{s.tableName(t.table)}
+		if schema, name, ok := strings.Cut(s.tableName(t.table), "."); ok {
+			where, args = "table_schema = ? AND table_name = ?", []any{schema, name}
+		}
+		key, err := s.column(ctx, "SELECT LOWER(column_name) FROM information_schema.statistics WHERE index_name = 'PRIMARY' AND "+where+
+			" ORDER BY seq_in_index", args...)
+		if sqlerr.Transient(err) {
+			return false, err
+		}
+		if !slices.Equal(key, t.key) { // also if a proxy refuses the query
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+func (s *SQL) hasStandardTypes(ctx context.Context) (bool, error) {
+	for _, t := range templates {
+		if !t.inserts() { // the inserts name every table
+			continue
+		}
+		unusual, err := s.column(ctx, "SELECT attname::text FROM pg_attribute WHERE attrelid = ?::text::regclass AND attnum > 0 AND NOT attisdropped "+
+			"AND atttypid::regtype::text NOT IN ('character varying', 'character', 'text', 'bytea', 'boolean', "+
+			"'timestamp without time zone', 'timestamp with time zone')", s.tableName(t.table))
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(unusual, func(column string) bool { return isWritten(t.table, column) }) {
+			return false, nil
+		}
+	}
+	return true, nil
+}
+
+// isWritten reports whether any change sets a column of a table.
+func isWritten(table, column string) bool {
+	return slices.ContainsFunc(templates[:], func(t template) bool { return t.table == table && slices.Contains(t.columns, column) })
+}
