@@ -16,6 +16,8 @@ const (
 	spareIdle = 2 * time.Second
 	// spareTimeout bounds the attempt to open such a connection, and is the pause after a failed attempt.
 	spareTimeout = time.Second
+	// heartbeatPatience is how long a heartbeat waits for an idle connection before another is opened for it.
+	heartbeatPatience = 100 * time.Millisecond
 	// slowRead is how long a query may take before it counts as waiting for a connection, as it does behind a pooler that
 	// has none left.
 	slowRead = 500 * time.Millisecond
@@ -37,8 +39,10 @@ type dispatcher struct {
 	// finished takes the end of a job, which runs in the dispatcher's goroutine.
 	finished chan func()
 
-	heartbeatDue, heartbeatRunning bool
-	connecting                     bool
+	// heartbeatLate means that a heartbeat is due, and that no connection has become idle within heartbeatPatience.
+	heartbeatDue, heartbeatLate, heartbeatRunning bool
+	// connecting means that a spare connection is being opened. It counts in open.
+	connecting bool
 
 	// readSlots is how many places of the store's semaphore for reads the spare connections have taken. So the store needs
 	// no more connections at its peak than it would without them.
@@ -91,7 +95,7 @@ func (d *dispatcher) run(ctx context.Context) {
 	defer d.close()
 	heartbeats := time.NewTicker(d.s.cfg.Lease / 3)
 	defer heartbeats.Stop()
-	var tidy <-chan time.Time
+	var tidy, late <-chan time.Time
 	for ctx.Err() == nil {
 		d.dispatch(ctx)
 		if d.open > 1 && tidy == nil {
@@ -108,6 +112,9 @@ func (d *dispatcher) run(ctx context.Context) {
 			finish()
 		case <-tick:
 			d.heartbeatDue = true
+			late = time.After(min(heartbeatPatience, d.s.cfg.Lease/6))
+		case <-late:
+			d.heartbeatLate = d.heartbeatDue
 		case <-tidy:
 			tidy = nil
 			d.closeSpares()
@@ -144,7 +151,7 @@ func (d *dispatcher) dispatch(ctx context.Context) {
 	if len(d.idle) > 0 || d.connecting || d.s.dialect == sqlite {
 		return
 	}
-	if d.heartbeatDue || len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
+	if d.heartbeatLate || len(d.queue) > 0 && d.open < d.allowed() && d.takeReadSlot() {
 		d.openSpare(ctx)
 	}
 }
@@ -164,11 +171,20 @@ func (d *dispatcher) start(job func(*connection) (finish func())) {
 
 // takeBack makes a connection idle. It closes one that has failed or is surplus, unless that is the last.
 func (d *dispatcher) takeBack(c *connection) {
-	if d.open > 1 && (c.conn == nil || d.open > d.allowed() && !d.heartbeatDue) {
+	if n := d.established(); n > 1 && (c.conn == nil || n > d.allowed() && !d.heartbeatDue) {
 		d.closeSpare(c)
 		return
 	}
 	d.idle = append(d.idle, c)
+}
+
+// established counts the connections without one that is still being opened. That attempt may fail, so no other connection
+// must be closed in its favour.
+func (d *dispatcher) established() int {
+	if d.connecting {
+		return d.open - 1
+	}
+	return d.open
 }
 
 func (d *dispatcher) closeSpare(c *connection) {
@@ -181,7 +197,7 @@ func (d *dispatcher) closeSpare(c *connection) {
 }
 
 func (d *dispatcher) closeSpares() {
-	for d.open > 1 && len(d.idle) > 0 && (d.open > d.allowed() || time.Since(d.idle[0].lastUsed) > spareIdle) {
+	for d.established() > 1 && len(d.idle) > 0 && (d.established() > d.allowed() || time.Since(d.idle[0].lastUsed) > spareIdle) {
 		d.closeSpare(d.idle[0])
 		d.idle = d.idle[1:]
 	}
@@ -206,6 +222,7 @@ func (d *dispatcher) openSpare(ctx context.Context) {
 
 func (d *dispatcher) startHeartbeat(ctx context.Context) {
 	d.heartbeatDue = false
+	d.heartbeatLate = false
 	d.heartbeatRunning = true
 	d.start(func(c *connection) func() {
 		c.heartbeat(ctx)

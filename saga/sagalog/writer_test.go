@@ -406,3 +406,40 @@ func TestAWriteSeesTheUndoRequestThatItHasWaitedFor(t *testing.T) {
 		}
 	})
 }
+
+// A slow write makes the store try to open a connection for its heartbeat. The pool has none, and the application is waiting
+// for one, so the store would not get its own connection back if it gave that up.
+func TestTheStoreKeepsItsConnectionInAFullPool(t *testing.T) {
+	onEachServer(t, func(t *testing.T, db *sql.DB, n *network) {
+		s := join(t, sagalog.Config{DB: db, Node: "a", Lease: 150 * time.Millisecond})
+		require.NoError(t, s.Write(t.Context(), &machine.Batch{Insert: instance("first")}))
+		db.SetMaxOpenConns(2)
+		held, err := db.Conn(t.Context())
+		require.NoError(t, err)
+		defer func() { _ = held.Close() }()
+		waits := db.Stats().WaitCount
+		application, stop := context.WithCancel(t.Context())
+		var waiting sync.WaitGroup
+		defer waiting.Wait()
+		defer stop()
+		const workers = 20
+		for range workers {
+			waiting.Go(func() {
+				if conn, err := db.Conn(application); err == nil {
+					<-application.Done()
+					_ = conn.Close()
+				}
+			})
+		}
+		n.onWrite.Store(new(func(packet []byte) {
+			if bytes.Contains(packet, []byte("slow")) {
+				assert.Eventually(t, func() bool { return db.Stats().WaitCount > waits+workers }, time.Minute, time.Millisecond)
+			}
+		}))
+		patience, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		for _, id := range []string{"slow", "second", "third"} {
+			require.NoError(t, s.Write(patience, &machine.Batch{Insert: instance(id)}))
+		}
+	})
+}
