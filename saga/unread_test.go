@@ -273,6 +273,7 @@ func TestAnEarlySignalToASagaThatNeverWaits(t *testing.T) {
 // lateLookup calls missed after the first search for a business key that finds no saga.
 type lateLookup struct {
 	sagalog.Store
+	sagalog.Lister
 	missed func()
 }
 
@@ -291,8 +292,16 @@ func (d *deployment) signalAround(start func()) error {
 	if d.memory == nil {
 		store.Store = d.open("sender").store
 	}
+	store.Lister = store.Store.(sagalog.Lister)
 	sender := openEngine(d.t, saga.Config{Store: store, Logger: quiet()})
 	return sender.SignalByKey(d.t.Context(), "k", "paid", 1, saga.SignalOptions{})
+}
+
+func TestAStoreWithoutMailboxesRefusesAnEarlySignal(t *testing.T) {
+	e := openEngine(t, saga.Config{Store: struct{ sagalog.Store }{sagalog.NewMemory()}})
+	err := e.SignalByKey(t.Context(), "k", "paid", 1, saga.SignalOptions{})
+	assert.ErrorIs(t, err, sagalog.ErrNotFound)
+	assert.ErrorContains(t, err, "must implement sagalog.Lister")
 }
 
 func TestSignalByKeyRacesWithTheStart(t *testing.T) {
