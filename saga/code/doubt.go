@@ -72,7 +72,7 @@ func (r *run) undoInDoubt(ctx context.Context) (anyFailed bool, err error) {
 }
 
 // RetryInDoubt repeats the failed undos of the steps in doubt of a saga that has succeeded, unless its instance has changed
-// since it was seen. The instance is not restarted: its caller has been told of the success, which stands.
+// since it was seen. The instance stays ended: its caller has been told of the success, which stands.
 func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error {
 	_, err := e.TakeUp(ctx, seen.ID, func(life context.Context, log *machine.Log, d sagalog.Definition) (*driver.Run, *driver.Saga, error) {
 		if !log.Instance.Updated.Equal(seen.Updated) {
@@ -92,6 +92,19 @@ func (e *Engine) RetryInDoubt(ctx context.Context, seen *machine.Instance) error
 		return nil, nil, err
 	})
 	return err
+}
+
+// writeUndoStart writes the batch in which an undo begins. If the saga has ended, no node owns it, and several may try this at
+// once. The batch then restarts the instance and ends it again, which changes its time, so that only one of them succeeds.
+func (r *run) writeUndoStart(ctx context.Context, b *machine.Batch) error {
+	if r.inst.Live {
+		return r.write(ctx, b)
+	}
+	b.Before = restartBatch(r.inst).Before
+	r.inst.Live = false
+	b.Restart = r.inst
+	b.Finish = r.inst
+	return r.Log().Write(ctx, b)
 }
 
 // keyAttemptAt is the key in the input of a reused undo row that holds the start of its present attempt, in milliseconds

@@ -129,13 +129,13 @@ func (r *run) beginUndo(ctx context.Context, cmd *command, note *machine.Instanc
 	case r.h.UndoAttempts(cmd.row) >= machine.MaxAttemptRows:
 		reopen(last)
 		last.Input = map[string]any{keyAttemptAt: time.Now().UnixMilli()}
-		return last, r.write(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
+		return last, r.writeUndoStart(ctx, &machine.Batch{Again: []*machine.Row{last}, Note: note})
 	}
 	row := &machine.Row{ID: r.RowID(), InstanceID: r.inst.ID, Name: cmd.row.Name, Type: cmd.row.Type, ServiceName: r.program.Key(),
 		ServiceMethod: history.ShortPath(pathOfUndo + cmd.row.ServiceMethod), CompensatedFor: cmd.row.ID, ForUpdate: true,
 		Started: time.Now().UTC().Truncate(time.Millisecond), Status: machine.Running}
 	r.h.Number(row)
-	if err := r.write(ctx, &machine.Batch{Begun: []*machine.Row{row}, Note: note}); err != nil {
+	if err := r.writeUndoStart(ctx, &machine.Batch{Begun: []*machine.Row{row}, Note: note}); err != nil {
 		return nil, err
 	}
 	r.h.Add(row)

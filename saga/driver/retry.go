@@ -107,7 +107,8 @@ func (o *overdueNotices) retry(ctx context.Context, i *machine.Instance, notice 
 	})
 }
 
-// nextRetry reports whether the last attempt to undo some step has not succeeded, and when the next attempt is due.
+// nextRetry reports whether another attempt could undo more of a saga, and when it is due. That is so if the undo of a step has
+// failed, or if the last attempt has made progress and then stopped, as it does at the engine's time-out.
 func nextRetry(log *machine.Log) (due time.Time, failed bool) {
 	attempts := map[string]int{}
 	var last time.Time
@@ -123,8 +124,9 @@ func nextRetry(log *machine.Log) (due time.Time, failed bool) {
 			}
 		}
 	}
-	if len(attempts) == 0 {
-		return due, false
+	if i := log.Instance; len(attempts) == 0 {
+		progressed := slices.ContainsFunc(log.Rows, func(r *machine.Row) bool { return r.IsCompensation() && !r.Ended.Before(i.Updated) })
+		return due, progressed && compensationFailed(i.Compensation)
 	}
 	most := slices.Max(slices.Collect(maps.Values(attempts)))
 	return last.Add(backoff.Delay(most-1, firstRetryDelay, maxRetryDelay)), true

@@ -108,6 +108,8 @@ func TestSeeds(t *testing.T) {
 // These worlds have orders of events that are too rare for the sample, as long as the simulator draws them the same way.
 func TestRareWorlds(t *testing.T) {
 	for _, seed := range []uint64{
+		584,  // a compensation after a success runs into the engine's time-out
+		8333, // two replicas retry the undo of a step in doubt at once
 		1033, // the notice of an earlier end meets the coordinator's retries
 		2428, // a compensation after a success fails later than the time-out
 		9356, // a rollback arrives while a commit restarts the saga

@@ -2,7 +2,9 @@ package sim
 
 import (
 	"context"
+	"database/sql/driver"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/qiao-tx/qiao/saga"
@@ -160,12 +162,18 @@ func (w *world) accept(o *order) {
 
 // mustAccept is called before p gets a request to roll back. Its result tells afterwards whether p had no excuse to refuse.
 func (p *process) mustAccept(i *instance) func() bool {
-	if i == nil || !p.ready || p.stall != nil {
+	if i == nil || !p.ready || p.stall != nil || p.takenOver() {
 		return func() bool { return false }
 	}
 	o := i.order
 	pauses, logErrors, reversals := p.pauses, p.logErrors, o.reversals
 	return func() bool {
-		return p.ready && p.pauses == pauses && p.logErrors == logErrors && o.reversals == reversals && i.live && !o.pastPivot()
+		return p.ready && p.pauses == pauses && p.logErrors == logErrors && o.reversals == reversals && i.live && !o.pastPivot() && !p.takenOver()
 	}
+}
+
+// takenOver reports whether another node has considered p dead, and p has not yet rejoined. It can write nothing then.
+func (p *process) takenOver() bool {
+	nodes, err := p.world.db.run("SELECT node FROM qiao_saga_node WHERE alive_until = 0", nil)
+	return err == nil && slices.ContainsFunc(nodes.rows, func(row []driver.Value) bool { return row[0] == p.node })
 }
