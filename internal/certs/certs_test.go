@@ -235,6 +235,8 @@ func TestALastingConfigurationIsRenewed(t *testing.T) {
 	require.NoError(t, a.Issue("next", nil, 2*time.Hour))
 	for _, suffix := range []string{".key", ".crt"} {
 		require.NoError(t, os.Rename(a.Path("next"+suffix), a.Path("client"+suffix)))
+		// Both versions may have been written within one tick of the file system's clock, and have the same size.
+		require.NoError(t, os.Chtimes(a.Path("client"+suffix), time.Time{}, time.Now().Add(time.Minute)))
 	}
 	later(client)
 	require.Equal(t, "next", who())
