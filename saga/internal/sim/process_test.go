@@ -153,6 +153,8 @@ func (p *process) serve(db *sql.DB) error {
 	cfg := saga.Config{Store: store, Coordinator: link{p: p}, Logger: p.logger, Timeout: w.plan.machineTimeout, NoBranches: w.plan.noBranches}
 	if w.plan.preset2 {
 		cfg.Preset = 2
+		// If a replica dies while it undoes a step in doubt, the next attempt waits this long. It must fit into the patience.
+		cfg.InvokeTimeout = time.Minute
 	}
 	p.engine, err = saga.Open(ctx, cfg)
 	if err != nil {
