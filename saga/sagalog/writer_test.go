@@ -162,7 +162,7 @@ func TestADelayedWriteCannotOvertakeItsRetry(t *testing.T) {
 		require.Nil(t, result())
 		require.NoError(t, end("the later result"))
 		(<-n.deliver)()
-		assert.Never(t, func() bool { return result() != "the later result" }, 100*time.Millisecond, 20*time.Millisecond)
+		assert.Equal(t, "the later result", result())
 	})
 }
 

@@ -29,7 +29,8 @@ func TestOneReplica(t *testing.T) {
 
 			stop := startReplica(t, dsn, address, 30*time.Minute)
 			expect("POST", "/orders", Order{ID: "17", Item: lamp, Quantity: 2, Address: "Lisbon"}, http.StatusOK, `"state":"running"`)
-			expect("POST", "/orders/17/refund", nil, http.StatusConflict, "not complete")
+			expect("POST", "/orders", Order{ID: "19", Item: lamp, Quantity: 1, Address: "Porto"}, http.StatusOK, `"state":"running"`)
+			expect("POST", "/orders/19/refund", nil, http.StatusOK, `"state":"undone"`)
 			expect("POST", "/orders", Order{ID: "18"}, http.StatusBadRequest, "quantity")
 			expect("POST", "/orders/18/cancel", nil, http.StatusNotFound, "no such order")
 			expect("GET", "/orders?state=lost", nil, http.StatusBadRequest, "undo-failed")
