@@ -112,7 +112,7 @@ func (r *run) writeUndoStart(ctx context.Context, b *machine.Batch) error {
 const keyAttemptAt = "attemptAt"
 
 // undoInProgress reports whether another node may still be calling the undo of a step in doubt. A second attempt would
-// finish the same row, and StopRetries would then no longer wait for the first. After InvokeTimeout that node counts as dead.
+// finish the same row, so StopRetries could return while the first still runs. After InvokeTimeout that node counts as dead.
 func (r *run) undoInProgress() bool {
 	return slices.ContainsFunc(r.h.InDoubt(), func(step *machine.Row) bool {
 		undo := r.h.Undo(step)

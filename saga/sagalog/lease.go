@@ -13,8 +13,8 @@ import (
 	"github.com/qiao-tx/qiao/saga/machine"
 )
 
-// Adopt implements Store. It takes three kinds of sagas: those of dead nodes, a fair share of the released ones, and
-// those that have no owner at all.
+// Adopt implements Store. It takes the sagas of dead nodes, a fair share of the released sagas, and the
+// orphans, which have no owner.
 func (s *SQL) Adopt(ctx context.Context) ([]*machine.Log, error) {
 	starting := !s.epochs.isAdopting()
 	ids, locked, err := s.adopt(ctx)
@@ -213,7 +213,7 @@ func (s *SQL) ownedIDs(ctx context.Context) ([]string, error) {
 	return ids, nil
 }
 
-// loadOwned reads instances, and then drops those that this node does not own any more. Another node may have
+// loadOwned reads instances, then checks their owner again and keeps only this node's. Another node may have
 // restarted one of them before the read, and this node could then take it from that node. Values that cannot be read
 // are left out here; Load reports them.
 func (s *SQL) loadOwned(ctx context.Context, ids []string) ([]*machine.Log, error) {

@@ -18,7 +18,7 @@ import (
 // runs, as Java knows no owners, and an orphan, whose row a release up to 0.5.0 has deleted by mistake.
 
 // adoptedSet has the sagas that this node has taken from other nodes, and has not yet restarted. Such a saga carries the
-// gmt_updated of its previous owner, so it looks like one that Java has taken from this node.
+// gmt_updated of its previous owner, so it could be mistaken for a saga that Java has restarted.
 type adoptedSet struct {
 	// changing is held while sagas are adopted or disowned, until that has been committed.
 	changing lock

@@ -117,7 +117,7 @@ func (s *SQL) removeRetries(ctx context.Context, i *machine.Instance) (removed b
 		if err != nil || !removed {
 			return err
 		}
-		// The undo of a step in doubt does not restart the instance. Only its row shows that it is in progress.
+		// An instance stays ended while a step in doubt is undone, so only the undo's own row shows that it is in progress.
 		undoing, err := scanStrings(c.QueryContext(ctx, s.q("SELECT id FROM {p}state_inst WHERE machine_inst_id = ? AND status = ? "+
 			"AND state_id_compensated_for IS NOT NULL"), i.ID, string(machine.Running)))
 		if err != nil {

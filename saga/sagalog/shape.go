@@ -8,7 +8,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 )
 
-// shape is what the writer has to know about tables and settings that an administrator may have changed.
+// shape describes the schema and the server settings that the writer depends on. An administrator may have changed them.
 type shape struct {
 	// standard means that the faster statements are correct for these tables. On MySQL they need the primary keys of Seata's
 	// script, which partitioning or a view changes. On PostgreSQL they need ordinary column types, and not json.
