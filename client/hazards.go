@@ -57,6 +57,8 @@ func (r *reporter) send(ctx context.Context) {
 			takesIt = takesUnverifiedCalls
 		case h.Kind == ext.HazardTwoCoordinators:
 			takesIt = takesTwoCoordinators
+		case h.Kind == ext.HazardHiddenError:
+			takesIt = takesHiddenErrors
 		case h.Kind.Warning():
 			takesIt = takesWarnings
 		}
@@ -96,6 +98,9 @@ func takesUnverifiedCalls(l *link) bool { return takesReports(l) && l.can.Has(ex
 
 // takesTwoCoordinators excludes the nodes from before that kind of warning.
 func takesTwoCoordinators(l *link) bool { return takesReports(l) && l.can.Has(ext.CanIdentify) }
+
+// takesHiddenErrors excludes the nodes that would count a hidden error as an unknown kind, which fires an alert.
+func takesHiddenErrors(l *link) bool { return takesReports(l) && l.can.Has(ext.CanShowHiddenErrors) }
 
 // affinity implements hazard.Client.Affinity.
 func (p *pool) affinity(xid string) (n int) {

@@ -136,3 +136,18 @@ func TestUnverifiedCallsAreSentOnlyToNodesThatKnowThem(t *testing.T) {
 		require.EqualValues(t, 1, lines.Load())
 	}
 }
+
+func TestHiddenErrorsAreSentOnlyToNodesThatKnowThem(t *testing.T) {
+	for can, want := range map[ext.Capabilities]int{0: 0, ext.CanShowHiddenErrors: 1} {
+		tc := startTC(t)
+		tc.on(func(r rpc.Request) (answer, bool) {
+			_, is := r.Message.(*protocol.RegisterTM)
+			welcome := ext.Welcome{Capabilities: ext.Node | ext.CanReport | ext.CanWarn | ext.CanShowCalls | can}
+			return answer{message: &protocol.RegisterTMResult{Identified: true}, head: welcome.Head()}, is
+		})
+		c := open(t, client.Config{}, tc)
+		hazard.Report(t.Context(), ext.Hazard{Kind: ext.HazardHiddenError, XID: tc.address + ":1"})
+		require.NoError(t, c.Close(t.Context()))
+		require.Len(t, requests[*protocol.GlobalLockQuery](tc), want)
+	}
+}

@@ -11,8 +11,8 @@ import (
 // Safeguard is a safe default of a preset, or several of them joined with |. See Config.Preset.
 type Safeguard = preset.Safeguard
 
-// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords and SettledSagas,
-// and preset 2 has all but LockedReads.
+// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords, SettledSagas and
+// HandledErrors, and preset 2 has all but LockedReads.
 const (
 	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
 	CheckedCommits = preset.CheckedCommits
@@ -61,6 +61,10 @@ const (
 	// steps whose outcome is unknown, and retry that until it succeeds. They also refuse a wait that is not shorter than its
 	// saga's time-out, and log the result of a step together with the start of the next one. An engine without a coordinator selects the same with saga.Config.Preset.
 	SettledSagas = preset.SettledSagas
+	// HandledErrors rolls a transaction back with tm.ErrHiddenError if a Java handler threw an exception, its reply has a
+	// success status, and the transaction's function still asks to commit. Calls under tm.AcceptErrors are exempt.
+	// The Java service needs Qiao's starter. Only the initiator's setting counts.
+	HandledErrors = preset.HandledErrors
 )
 
 // withPreset resolves Preset and Without, and applies what the transaction manager has settings for.

@@ -34,6 +34,7 @@ func (t *Tx) stopTasks(ctx context.Context) { t.work.StopTasks(ctx, t.manager.lo
 
 // AcceptErrors returns a context for calls whose work is to commit even if they answer with an error, such as a
 // payment that records its refusal. Without it such work is a mismatch. A call whose reply is lost is never accepted.
+// It also accepts an exception that a Java service hides behind a success status: see ErrHiddenError.
 func AcceptErrors(ctx context.Context) context.Context { return inflight.AcceptErrors(ctx) }
 
 var errCannotCheck = fmt.Errorf("%w: it is Seata's or an older Qiao, and cannot check transactions; "+
@@ -65,6 +66,7 @@ func (t *Tx) applyVerdict(ctx context.Context, check *txlabel.Check, outcome err
 		t.orphaned = check.Call
 		return fmt.Errorf("%w: %w: %s%s%s", outcome, ErrMismatch, check.Mismatch, t.keySuffix(), mismatchRemedy(check.Kind))
 	case check.Mismatch != "":
+		t.commitReported.Store(true)
 		hazard.Log(ctx, found)
 	case check.Checked && check.Answered && !check.Compared && outcome == nil:
 		found.Kind = ext.HazardUnchecked

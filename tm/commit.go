@@ -47,6 +47,9 @@ func (t *Tx) commit(ctx context.Context, request func(context.Context) error) er
 	} else {
 		t.end()
 	}
+	if err == nil {
+		t.reportHiddenError(ctx)
+	}
 	t.reportCommit(ctx, err)
 	return err
 }

@@ -45,6 +45,10 @@ var (
 	ErrMismatch = errors.New("its branches differ from the work that its caller knows of")
 	// ErrBranchMismatch is ErrMismatch, under a name that tells it from datasource.ErrContextMismatch.
 	ErrBranchMismatch = ErrMismatch
+	// ErrHiddenError means that a Java handler threw an exception, its reply had a success status, and the transaction's
+	// function asked to commit. The safeguard client.HandledErrors then rolls the transaction back, and Options.Retries
+	// does not retry it. Check the reply and return an error, or make the call with AcceptErrors.
+	ErrHiddenError = errors.New("a called service has hidden an error")
 	// ErrPropagation means that the Propagation of a Run does not fit what its context carries. Nothing was run.
 	ErrPropagation = errors.New("the propagation forbids it")
 	// ErrProtected means that the Guard let no transaction begin. Nothing was run; it may be tried again later.

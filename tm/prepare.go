@@ -83,6 +83,7 @@ func (t *Tx) awaitWork(ctx context.Context) error {
 	if unfinished != nil {
 		return errors.Join(t.whyNotCommit(ctx), unfinished)
 	}
+	t.refuseHiddenError(ctx)
 	if failures.Call != nil && failures.Write == nil { // it may have been a read, or one of several attempts
 		t.manager.log.WarnContext(ctx, "a global transaction commits although a call that its function did not wait for has failed; "+
 			"wait for the call, or set tm.Config.RollbackOnFailedCall",

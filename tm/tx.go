@@ -133,6 +133,8 @@ type Tx struct {
 	ended chan struct{}
 	// rollbackOnly is the first reason not to commit.
 	rollbackOnly atomic.Pointer[error]
+	// commitReported is set once the commit has been reported for a mismatch or a hidden error. One report is enough.
+	commitReported atomic.Bool
 	// running: a Run or a Commit is in progress, which will end the transaction.
 	running atomic.Bool
 	// notified: the hooks know the decision. completed: they and the Guard know of the end. Either may come first.

@@ -86,7 +86,7 @@ func (in *Incoming) Run(ctx context.Context, handle func() error) (receipt strin
 		if in.asked && failure != nil {
 			receipt = failedReceipt(in.call.XID)
 		} else if in.asked {
-			receipt = final.String()
+			receipt = in.scope.Reply(final)
 		}
 	}()
 	err = handle()
@@ -105,7 +105,7 @@ func (in *Incoming) Provisional() string {
 	if !in.asked {
 		return ""
 	}
-	return in.scope.Provisional().String()
+	return in.scope.Reply(in.scope.Provisional())
 }
 
 // Relayed declares that the handler has passed the call on with its [KeyCall] unchanged, as a proxy does. It takes

@@ -1,6 +1,7 @@
 package carry
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -48,6 +49,8 @@ type Outgoing struct {
 	// stored means that the reply has the receipt of another transaction.
 	stored  bool
 	receipt *ext.Receipt
+	// hidden is the hidden error that came with receipt.
+	hidden ext.HiddenError
 }
 
 // Send begins a call, which must be made with the returned context. name identifies the called method in errors.
@@ -151,20 +154,21 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	ctx := o.context()
-	receipt, kind := takeReceipt(o.call.XID, headers)
+	receipt, hidden, kind := takeReceipt(o.call.XID, headers)
 	if kind == revoked && err == nil {
 		err = fmt.Errorf("%s: %w", o.name, errCalleeFailed)
 	}
 	o.answered = true
 	if receipt != nil {
 		o.receipt = receipt
+		o.hidden = hidden
 	}
 	o.stored = o.stored || kind == foreign
 	switch {
 	case err != nil && (receipt == nil || !inflight.AcceptsErrors(ctx)):
 		o.fail(ctx, receipt)
 	case o.receipt != nil:
-		o.call.Accept(*o.receipt)
+		o.call.AcceptWith(*o.receipt, o.unacceptedError(ctx))
 	case o.stored && o.reads:
 		o.call.Unverified()
 	case o.required && due:
@@ -181,6 +185,15 @@ func (o *Outgoing) done(err error, due bool, headers []map[string][]string) erro
 		}
 	}
 	return err
+}
+
+// unacceptedError returns the reply's hidden error, unless the application accepts the errors of this call. A relayed
+// call has no name, so the next caller names it. The caller holds o.mu.
+func (o *Outgoing) unacceptedError(ctx context.Context) ext.HiddenError {
+	if o.hidden.Exception == "" || inflight.AcceptsErrors(ctx) {
+		return ext.HiddenError{}
+	}
+	return ext.HiddenError{Exception: o.hidden.Exception, Call: cmp.Or(o.hidden.Call, o.name)}
 }
 
 // warnOfNoReceipt handles a success that may come from a handler without the middleware. The caller holds o.mu.
@@ -219,8 +232,9 @@ const (
 	revoked
 )
 
-// takeReceipt removes all receipts from headers. The last that concerns transaction x counts.
-func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, kind receiptKind) {
+// takeReceipt removes all receipts from headers. The last that concerns transaction x counts, with the hidden
+// error that follows it.
+func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt, hidden ext.HiddenError, kind receiptKind) {
 	for _, header := range headers {
 		for key, values := range header {
 			if !strings.EqualFold(key, KeyReceipt) {
@@ -232,16 +246,18 @@ func takeReceipt(x string, headers []map[string][]string) (receipt *ext.Receipt,
 				r, ok := ext.ParseReceipt(text)
 				switch {
 				case ok && r.Transaction == xid.ID(x):
-					receipt, kind = &r, valid
+					receipt, hidden, kind = &r, ext.HiddenError{}, valid
 				case text == failedReceipt(x):
 					receipt, kind = nil, revoked
 				case ok && kind == absent:
 					kind = foreign
+				case !ok && hidden.Exception == "":
+					hidden, _ = ext.ParseHiddenError(text, xid.ID(x))
 				}
 			}
 		}
 	}
-	return receipt, kind
+	return receipt, hidden, kind
 }
 
 // failedReceipt revokes a provisional receipt. Aborting the reply is not enough, since frameworks recover from that.

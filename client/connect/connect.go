@@ -137,7 +137,8 @@ func (i interceptor) WrapStreamingHandler(next goconnect.StreamingHandlerFunc) g
 		receipt, err := in.Run(ctx, func() error { return next(ctx, joined) })
 		if receipt == "" && begun.Load() && conn.Peer().Protocol != goconnect.ProtocolGRPC {
 			// Outer middleware puts the final receipt into an HTTP trailer, which these protocols ignore.
-			receipt = inflight.ScopeOf(ctx).Receipt().String()
+			scope := inflight.ScopeOf(ctx)
+			receipt = scope.Reply(scope.Receipt())
 		}
 		if receipt != "" {
 			conn.ResponseTrailer().Set(carry.KeyReceipt, receipt)

@@ -48,6 +48,7 @@ func TestReceipts(t *testing.T) {
 				}
 				carrytest.Run(t, serve)
 				carrytest.Faults(t, serve)
+				carrytest.HiddenErrors(t, serve)
 
 				forgotten := connect(goconnect.NewUnaryHandlerSimple(procedure, func(_ context.Context, m *text) (*text, error) { return m, nil }))
 				noticed := carrytest.UnverifiedCalls(t, func(ctx context.Context) error {

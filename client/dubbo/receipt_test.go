@@ -33,6 +33,12 @@ func TestReceipts(t *testing.T) {
 	})
 }
 
+func TestHiddenErrors(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		carrytest.HiddenErrors(t, func(fn carrytest.Func) carrytest.Func { return p.dial(t, p.serve(t, &Runner{fn}, nil)).run })
+	})
+}
+
 func TestInjectedFaults(t *testing.T) {
 	onEachTransport(t, func(t *testing.T, p transport) {
 		carrytest.Faults(t, func(fn carrytest.Func) carrytest.Func { return p.dial(t, p.serve(t, &Runner{fn}, nil)).run })

@@ -57,6 +57,9 @@ func TestReceipts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func { return call(dial(t, serve(t, running(fn), carry.Policy{}))) })
 		})
+		t.Run(name+", hidden errors", func(t *testing.T) {
+			carrytest.HiddenErrors(t, func(fn carrytest.Func) carrytest.Func { return call(dial(t, serve(t, running(fn), carry.Policy{}))) })
+		})
 		t.Run(name+", stacked", func(t *testing.T) {
 			carrytest.Run(t, func(fn carrytest.Func) carrytest.Func {
 				target := serve(t, running(fn), carry.Policy{}, qiaogrpc.ServerOptions(carry.Policy{})...)

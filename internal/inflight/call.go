@@ -23,6 +23,8 @@ type Call struct {
 	state   callState
 	// receipt is empty unless the call is accepted.
 	receipt ext.Receipt
+	// hidden is the hidden error of the accepted reply, if it has one.
+	hidden ext.HiddenError
 	// first and last are the earliest period in which the call can have begun, and the latest in which it can have ended.
 	first, last int
 	// outlasts: the service may go on working after the call has been answered.
@@ -102,7 +104,10 @@ func (s *Scope) callPath(number uint64) string {
 }
 
 // Accept makes r a part of the scope's receipt, in place of what the call had contributed.
-func (c *Call) Accept(r ext.Receipt) { c.settle(verified, r) }
+func (c *Call) Accept(r ext.Receipt) { c.AcceptWith(r, ext.HiddenError{}) }
+
+// AcceptWith is Accept for a reply that may report a hidden error.
+func (c *Call) AcceptWith(r ext.Receipt, hidden ext.HiddenError) { c.settleWith(verified, r, hidden) }
 
 // Unverified records a success without a receipt.
 func (c *Call) Unverified() { c.settle(unverified, ext.Receipt{Unverified: []string{c.Path}}) }
@@ -116,7 +121,9 @@ func (c *Call) Withdraw() { c.settle(withdrawn, ext.Receipt{}) }
 // Lose is Withdraw for a failure whose receipt is missing, or leaves paths unverified.
 func (c *Call) Lose() { c.settle(lost, ext.Receipt{}) }
 
-func (c *Call) settle(state callState, r ext.Receipt) {
+func (c *Call) settle(state callState, r ext.Receipt) { c.settleWith(state, r, ext.HiddenError{}) }
+
+func (c *Call) settleWith(state callState, r ext.Receipt, hidden ext.HiddenError) {
 	s := c.scope
 	if s == nil {
 		return
@@ -128,8 +135,27 @@ func (c *Call) settle(state callState, r ext.Receipt) {
 	}
 	c.state = state
 	c.receipt = r
+	c.hidden = hidden
 	s.noteEnd(c)
 }
+
+// HiddenError returns the hidden error of the first successful call that has one, or the zero value.
+func (s *Scope) HiddenError() ext.HiddenError {
+	if s == nil {
+		return ext.HiddenError{}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.calls {
+		if c.hidden.Exception != "" {
+			return c.hidden
+		}
+	}
+	return ext.HiddenError{}
+}
+
+// Reply returns the value of Qiao-Receipt for a handler's reply: the receipt r, and the scope's hidden error.
+func (s *Scope) Reply(r ext.Receipt) string { return s.HiddenError().AppendTo(r.String()) }
 
 // CallNames returns the names of the scope's calls.
 func (s *Scope) CallNames() ext.CallNames {

@@ -30,6 +30,7 @@ const (
 	OneCoordinator
 	KeptUndoRecords
 	SettledSagas
+	HandledErrors
 )
 
 // presets has the safeguards of each number. A released one never changes: append a new one instead.
@@ -37,7 +38,7 @@ var presets = [...]Safeguard{
 	0,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers | SuccessfulCalls,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | CommittedReads | DecidedAnswers | SuccessfulCalls |
-		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords | SettledSagas,
+		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords | SettledSagas | HandledErrors,
 }
 
 // Numbered returns the safeguards of a preset. Number 0 has none.

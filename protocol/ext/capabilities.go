@@ -27,17 +27,18 @@ const (
 	// Listed means that the peer has sent a list. Otherwise the rest of the set is what an older release may support.
 	Listed
 
-	CanWarn       // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
-	CanWaitLong   // The node honours the `qiao-timeout` of a Begin.
-	CanRevoke     // The node honours revocations, and the `qiao-xa-failure` of a Commit.
-	SeataUndo     // The client writes and undoes Seata's records, not those of the Go SDK. The node tells the two kinds of client apart.
-	CanTrackReads // The node knows CheckRead and CheckWrites. Whether it serves them depends on its store and its cluster.
-	CanShowCalls  // The node knows the kind `unverified-call` of ReportHazard. No other node is sent it.
-	CanIdentify   // The node serves Identify.
+	CanWarn             // The node tells the kinds of ReportHazard that are only warnings from the others. No other node is sent them.
+	CanWaitLong         // The node honours the `qiao-timeout` of a Begin.
+	CanRevoke           // The node honours revocations, and the `qiao-xa-failure` of a Commit.
+	SeataUndo           // The client writes and undoes Seata's records, not those of the Go SDK. The node tells the two kinds of client apart.
+	CanTrackReads       // The node knows CheckRead and CheckWrites. Whether it serves them depends on its store and its cluster.
+	CanShowCalls        // The node knows the kind `unverified-call` of ReportHazard. No other node is sent it.
+	CanIdentify         // The node serves Identify.
+	CanShowHiddenErrors // The node knows the kind `hidden-error` of ReportHazard. No other node is sent it.
 )
 
 // capabilityNames has the name of each bit. Extended and Listed have none.
-var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify"}
+var capabilityNames = []string{"reserve", "reserve-first", "tables", "sharing", "claim", "http", "inquiry", "hazards", "keep-alive", "", "", "warnings", "long-timeouts", "revocations", "seata-undo", "reads", "unverified-calls", "identify", "hidden-errors"}
 
 // What this release supports.
 const (

@@ -53,6 +53,8 @@ const (
 	// HazardUnverifiedCall is a call that has succeeded without a receipt. That is normal for calls to Java, so the
 	// coordinator only counts it and shows it in the transaction's timeline.
 	HazardUnverifiedCall HazardKind = "unverified-call"
+	// HazardHiddenError is a transaction that has committed although a handler threw an exception behind a success status.
+	HazardHiddenError HazardKind = "hidden-error"
 	// HazardOther stands for the kinds of later releases.
 	HazardOther HazardKind = "other"
 )
@@ -77,6 +79,7 @@ var remedies = map[HazardKind]string{
 
 	HazardTwoCoordinators: "give every service the addresses of one coordinator only; to use several servers, make them one cluster or give them one store; preset 2 refuses this",
 	HazardSharedTable:     "if both pools use the same rows, give them the same ResourceID if they have the same undo_log, and otherwise use the table through one of them",
+	HazardHiddenError:     "the transaction committed without the work that the exception prevented, so check its data; let the caller check the reply and return an error, or call with tm.AcceptErrors if the error is expected; preset 2 refuses this",
 
 	HazardOther: "see the log of the application, whose SDK is newer than this server",
 }
@@ -105,7 +108,7 @@ func (k HazardKind) Harmless() bool { return k == HazardRefused }
 // because deployed copies of the alert QiaoHazard fire for every kind that they do not know.
 func (k HazardKind) Warning() bool {
 	return k == HazardUndecided || k == HazardRunningCall || k == HazardStoredReply || k == HazardUnverifiedCall ||
-		k == HazardTwoCoordinators || k == HazardSharedTable
+		k == HazardTwoCoordinators || k == HazardSharedTable || k == HazardHiddenError
 }
 
 // Remedy says what to do about hazards of this kind.

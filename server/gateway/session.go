@@ -315,8 +315,8 @@ func (s *session) unregisterRM(r rpc.Request, m *protocol.UnregisterRM) {
 // capabilities are those that clients are told.
 func (s *Server) capabilities() ext.Capabilities {
 	const always = ext.Node | ext.CanWaitLong | ext.CanRevoke | ext.SeataUndo | ext.CanTrackReads
-	return always | ext.ReserveFirst.If(s.sharesStore()) | (ext.CanReport | ext.CanWarn | ext.CanShowCalls).If(s.cfg.Hazards != nil) |
-		ext.CanIdentify.If(s.cfg.Identify != nil)
+	const reports = ext.CanReport | ext.CanWarn | ext.CanShowCalls | ext.CanShowHiddenErrors
+	return always | ext.ReserveFirst.If(s.sharesStore()) | reports.If(s.cfg.Hazards != nil) | ext.CanIdentify.If(s.cfg.Identify != nil)
 }
 
 // welcome is the head map of the answer to a registration. Seata's clients get none.

@@ -4,6 +4,7 @@ package carrytest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -80,6 +81,16 @@ func UnverifiedCalls(t *testing.T, call Func) (names []string) {
 	return names
 }
 
+// HiddenError returns the hidden error that has reached the caller.
+func (tx *Tx) HiddenError() ext.HiddenError { return tx.scope.HiddenError() }
+
+// CallThatHidesAnError simulates a call to a Java service whose handler throws, and whose reply has a success status.
+func CallThatHidesAnError(ctx context.Context) error {
+	_, call := carry.Send(ctx, "POST stock/take", nil)
+	value := fmt.Sprintf("%d, %[1]d threw SoldOutException", xid.ID(xid.FromContext(ctx)))
+	return call.Done(nil, map[string][]string{carry.KeyReceipt: {value}})
+}
+
 // ErrRefused is a handler's error.
 var ErrRefused = errors.New("refused by the handler")
 
@@ -123,4 +134,19 @@ func Run(t *testing.T, serve func(handler Func) Func) {
 		require.Error(t, call(ctx, inBackground(refuse)))
 		require.Equal(t, "known orphan", tx.Branches(), "a task fails the reply")
 	}
+}
+
+// HiddenErrors tests that a hidden error passes through two services of a framework. serve is as for Run.
+func HiddenErrors(t *testing.T, serve func(handler Func) Func) {
+	handlers := make(chan Func, 1)
+	remote := serve(func(ctx context.Context) error { return (<-handlers)(ctx) })
+	call := func(ctx context.Context, handler Func) error {
+		handlers <- handler
+		return remote(ctx)
+	}
+	ctx, tx := Begin(t, false)
+	require.NoError(t, call(inflight.AcceptErrors(ctx), CallThatHidesAnError))
+	require.Zero(t, tx.HiddenError(), "the caller accepts errors")
+	require.NoError(t, call(ctx, func(ctx context.Context) error { return call(ctx, CallThatHidesAnError) }))
+	require.Equal(t, ext.HiddenError{Exception: "SoldOutException", Call: "POST stock/take"}, tx.HiddenError())
 }

@@ -2,6 +2,7 @@ package httpreply
 
 import (
 	"net/http"
+	"strings"
 
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -30,9 +31,20 @@ func Fit(receipt string, headers ...http.Header) string {
 	if len(receipt) <= room || used > proxyBuffer { // such a reply does not pass that proxy anyway
 		return receipt
 	}
-	parsed, ok := ext.ParseReceipt(receipt)
+	first, note, _ := strings.Cut(receipt, ",")
+	parsed, ok := ext.ParseReceipt(first)
 	if !ok {
 		return receipt
+	}
+	// A hidden error takes its room before the scopes, which can be folded. If it does not fit, it loses the name of
+	// its call, and then that of its exception. It is dropped only if the proxy would otherwise refuse the reply.
+	if hidden, ok := ext.ParseHiddenError(note, parsed.Transaction); ok {
+		for _, e := range []ext.HiddenError{hidden, {Exception: hidden.Exception}, {Exception: "Exception"}} {
+			noteLength := len(e.AppendTo(first)) - len(first)
+			if value := e.AppendTo(parsed.Within(room - noteLength)); len(value) <= room {
+				return value
+			}
+		}
 	}
 	return parsed.Within(room)
 }

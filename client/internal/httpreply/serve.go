@@ -112,7 +112,11 @@ func (w *writer) adoptReceipt() {
 
 func (w *writer) adopt(receipts []string) {
 	// Any other receipt is from a cache, and must not make the call unverified.
-	if slices.ContainsFunc(receipts, func(text string) bool { return strings.HasPrefix(text+" ", w.prefix) }) {
+	isOwn := func(value string) bool {
+		receipt, _, _ := strings.Cut(value, ",") // notes may follow
+		return strings.HasPrefix(receipt+" ", w.prefix)
+	}
+	if slices.ContainsFunc(receipts, isOwn) {
 		w.in.Relayed(http.Header{carry.KeyReceipt: receipts})
 	}
 }

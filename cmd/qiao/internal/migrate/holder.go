@@ -43,6 +43,7 @@ func Open(file string) {
 	cfg.Without |= client.CommittedReads // transactions read from the primary, and set tm.Options.Retries
 	cfg.Without |= client.FinishedCalls // functions and handlers wait for their calls, or start them with tm.Go
 	cfg.Without |= client.PreparedBranches // no Seata client rolls an XA branch back on purpose
+	cfg.Without |= client.HandledErrors // callers check the replies of Java services, or accept their errors with tm.AcceptErrors
 	if opened, err = client.Open(context.Background(), cfg); err != nil {
 		panic(err)
 	}

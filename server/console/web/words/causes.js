@@ -62,6 +62,7 @@ export const causes = {
 
   // Calls and their replies.
   "the call {Call} has succeeded without a receipt": "调用 {Call} 成功了，但没有回执",
+  "the call {Call} has a success status, but its handler threw {Exception}": "调用 {Call} 的状态为成功，但其处理器抛出了 {Exception}",
   "in a retry, the call {Call} has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back":
     "重试时，调用 {Call} 没有做任何工作就成功了，它的应答可能是已回滚的那次尝试留下的",
   ": if that service keeps its idempotency records outside of its database, move them there, or give each attempt a new key":

@@ -75,6 +75,7 @@ export const en = {
   "hazard.running-call": "Call still running",
   "hazard.unverified-call": "Call without a receipt",
   "hazard.stored-reply": "Stored reply",
+  "hazard.hidden-error": "Hidden error",
   "hazard.failed-xa-branch": "Failed XA branch",
   "hazard.other": "Other hazard",
 

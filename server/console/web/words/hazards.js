@@ -19,6 +19,7 @@ export const remedies = {
   "running-call": "如果应用已放弃该调用，它的工作可能与降级逻辑的工作一起提交了。请等待调用结束、取消调用，或用 tm.Go 启动它；client.Config.Preset 会拒绝这种情况。",
   "unverified-call": "如果被调用的是 Go 服务，请为它加上 Qiao 的中间件，否则它的写入不会回滚；调用第三方请使用 tm.Suspend 的 context；使用 Seata 客户端的 Java 服务无需改动",
   "stored-reply": "如果事务已提交，请检查该调用的工作是否已完成。请把幂等记录保存在服务自己的数据库中，使其一同回滚；client.Config.Preset 会拒绝这种情况。",
+  "hidden-error": "事务已提交，但缺少被该异常中断的工作，请检查其数据。让调用方检查响应并返回错误；如果该错误在预期之内，请用 tm.AcceptErrors 发起调用。预设 2 会拒绝这种情况。",
   "failed-xa-branch": "除非该服务是有意回滚该分支，否则它的工作已丢失：请在数据库日志中查找失败的 PREPARE，并重做该工作；client.Config.Preset 和设置 xa-failure-rolls-back 会拒绝这种情况。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };

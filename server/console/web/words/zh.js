@@ -76,6 +76,7 @@ export const zh = {
   "hazard.running-call": "调用仍在运行",
   "hazard.unverified-call": "没有回执的调用",
   "hazard.stored-reply": "重放的应答",
+  "hazard.hidden-error": "被掩盖的错误",
   "hazard.failed-xa-branch": "失败的 XA 分支",
   "hazard.other": "其他隐患",
 

@@ -1,0 +1,67 @@
+package ext
+
+import (
+	"net/url"
+	"strconv"
+	"strings"
+)
+
+// maxNoteArgument is the number of characters to which each argument of a note is cut, before it is escaped.
+const maxNoteArgument = 100
+
+// HiddenError describes an exception that a handler threw although its reply has a success status. A Spring exception
+// advice that answers 200 causes that. It travels as a note after the receipt, in the header Qiao-Receipt.
+// The zero value means that there is no such error.
+type HiddenError struct {
+	// Exception is the name of the exception's class.
+	Exception string
+	// Call names the call whose handler threw. The throwing service leaves it empty, and its caller fills it in.
+	Call string
+}
+
+// AppendTo returns the value of Qiao-Receipt that has the encoded receipt, followed by the note for e.
+// For example, "42 zz:1" becomes "42 zz:1, 42 threw SoldOutException POST+stock%2Ftake".
+func (e HiddenError) AppendTo(receipt string) string {
+	if e.Exception == "" {
+		return receipt
+	}
+	transaction, _, _ := strings.Cut(receipt, " ")
+	text := receipt + ", " + transaction + " threw " + url.QueryEscape(cutNoteArgument(e.Exception))
+	if e.Call != "" {
+		text += " " + url.QueryEscape(cutNoteArgument(e.Call))
+	}
+	return text
+}
+
+// ParseHiddenError decodes one of the comma-separated values of Qiao-Receipt. It reports whether the value is the note
+// of a hidden error in the transaction with the given number. Further arguments are ignored.
+func ParseHiddenError(text string, transaction int64) (HiddenError, bool) {
+	words := strings.Fields(text)
+	if len(words) < 3 || words[1] != "threw" || words[0] != strconv.FormatInt(transaction, 10) {
+		return HiddenError{}, false
+	}
+	e := HiddenError{Exception: parseNoteArgument(words[2])}
+	if len(words) > 3 {
+		e.Call = parseNoteArgument(words[3])
+	}
+	return e, true
+}
+
+// parseNoteArgument keeps a wrongly escaped argument as it is, because the error matters more than its name.
+func parseNoteArgument(word string) string {
+	if text, err := url.QueryUnescape(word); err == nil {
+		word = text
+	}
+	return cutNoteArgument(word)
+}
+
+func cutNoteArgument(text string) string {
+	characters := 0
+	for i := range text {
+		if characters == maxNoteArgument {
+			return text[:i]
+		}
+		characters++
+	}
+	return text
+}

@@ -1,0 +1,44 @@
+package tm
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/protocol/ext"
+)
+
+// refuseHiddenError prevents the commit if a call has a hidden error and the safeguard HandledErrors is on.
+// It must run after the wait for running calls, whose replies may bring such an error.
+func (t *Tx) refuseHiddenError(ctx context.Context) {
+	if !t.work.Has(preset.HandledErrors) {
+		return
+	}
+	found, ok := t.hiddenError(ext.HazardRefused)
+	if !ok || t.whyNotCommit(ctx) != nil {
+		return
+	}
+	const remedy = "check the reply and return an error, or make the call with tm.AcceptErrors(ctx) to commit anyway"
+	if t.setRollbackOnly(fmt.Errorf("%w: %s; %s", ErrHiddenError, found.Cause, remedy)) {
+		hazard.Report(ctx, found)
+	}
+}
+
+// reportHiddenError warns that the transaction has committed although a call had a hidden error.
+func (t *Tx) reportHiddenError(ctx context.Context) {
+	found, ok := t.hiddenError(ext.HazardHiddenError)
+	if ok && !t.commitReported.Swap(true) {
+		hazard.Report(ctx, found)
+	}
+}
+
+// hiddenError returns the first hidden error of the transaction's calls, as a hazard of the given kind.
+func (t *Tx) hiddenError(kind ext.HazardKind) (ext.Hazard, bool) {
+	hidden := t.work.HiddenError()
+	if hidden.Exception == "" {
+		return ext.Hazard{}, false
+	}
+	cause := fmt.Sprintf("the call %s has a success status, but its handler threw %s", hidden.Call, hidden.Exception)
+	return ext.Hazard{Kind: kind, XID: t.xid, Cause: cause, BusinessKey: t.key, Call: hidden.Call}, true
+}
