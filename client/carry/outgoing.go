@@ -76,8 +76,9 @@ func Send(ctx context.Context, name string, header map[string][]string) (context
 func (o *Outgoing) covers(inner *Outgoing, header map[string][]string) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	isOwn := func(value string) bool { return ext.WithoutCallTimeout(value) == o.value }
 	same := !o.answered && o.call.XID == xid.FromContext(inner.context()) &&
-		(o.name == inner.name || slices.Contains(header[KeyCall], o.value))
+		(o.name == inner.name || slices.ContainsFunc(header[KeyCall], isOwn))
 	o.required = o.required || same && inner.required
 	return same
 }

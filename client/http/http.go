@@ -58,6 +58,9 @@ func (t *Transport) RoundTrip(r *nethttp.Request) (response *nethttp.Response, e
 		r.Header = make(nethttp.Header, 3)
 	}
 	for _, pair := range call.Replace(r.Header) {
+		if pair[0] == carry.KeyCall {
+			pair[1] = t.withTimeout(ctx, pair[1])
+		}
 		r.Header[pair[0]] = []string{pair[1]} // in the case that Seata writes
 	}
 	if isStream(r) {

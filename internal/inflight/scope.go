@@ -200,6 +200,9 @@ func Unawaited(ctx context.Context, x string) bool {
 	return s != nil && s.call.XID == x && s.unawaited.Load()
 }
 
+// IsInitiator reports whether the scope is that of the code that has begun the transaction.
+func (s *Scope) IsInitiator() bool { return s != nil && s.id != 0 && s.call.Path == "" }
+
 // Checked reports whether the transaction refuses hazards.
 func (s *Scope) Checked() bool { return s != nil && s.call.Checked }
 

@@ -3,6 +3,7 @@ package ext
 import (
 	"strconv"
 	"strings"
+	"time"
 )
 
 // MaxPath is the length of the longest path of a call. Deeper calls have the path of their caller.
@@ -63,6 +64,21 @@ func ParseCall(text string) (c Call) {
 		}
 	}
 	return c
+}
+
+// MaxCallTimeout is the largest value of the parameter timeout. It also stands for a caller that never gives up.
+const MaxCallTimeout = 24 * time.Hour
+
+// WithCallTimeout appends the parameter timeout to a value of Qiao-Call. It says how long after the request's arrival
+// the caller gives up. Only the Java starter reads it, so Call has no field for it.
+func WithCallTimeout(call string, timeout time.Duration) string {
+	return call + ";timeout=" + strconv.FormatInt(max(min(timeout, MaxCallTimeout).Milliseconds(), 1), 10)
+}
+
+// WithoutCallTimeout reverses WithCallTimeout.
+func WithoutCallTimeout(call string) string {
+	call, _, _ = strings.Cut(call, ";timeout=")
+	return call
 }
 
 func isPath(text string) bool {
