@@ -1,7 +1,7 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
 
-  <!-- This file lets `mvn install` at the root of a clone install the Spring Boot starter. See docs/java.md. -->
+  <!-- This file lets `mvn install` at the root of a clone install both jars of the Spring Boot starter. See docs/java.md. -->
   <groupId>io.github.qiao-tx</groupId>
   <artifactId>qiao</artifactId>
   <version>0-SNAPSHOT</version>
@@ -13,5 +13,6 @@
 
   <modules>
     <module>java</module>
+    <module>java/io-seata</module>
   </modules>
 </project>

@@ -16,12 +16,16 @@
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
-    <maven.compiler.release>17</maven.compiler.release>
+    <!-- The module io-seata is generated from this source, and runs on Java 8. -->
+    <maven.compiler.release>8</maven.compiler.release>
+    <maven.compiler.testRelease>17</maven.compiler.testRelease>
+    <!-- The tests run in the profile checks. -->
+    <maven.test.skip>true</maven.test.skip>
     <seata.version>2.6.0</seata.version>
     <spring-boot.version>3.3.13</spring-boot.version>
     <spring-cloud.version>2023.0.6</spring-cloud.version>
     <dubbo.version>3.3.6</dubbo.version>
-    <!-- Tests build elsewhere, so that they may run at the same time. -->
+    <!-- The tutorial builds elsewhere. -->
     <target.directory>${project.basedir}/target</target.directory>
   </properties>
 
@@ -78,16 +82,10 @@
       <version>${dubbo.version}</version>
       <scope>provided</scope>
     </dependency>
-
     <dependency>
-      <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-starter-test</artifactId>
-      <scope>test</scope>
-    </dependency>
-    <dependency>
-      <groupId>com.fasterxml.jackson.core</groupId>
-      <artifactId>jackson-databind</artifactId>
-      <scope>test</scope>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-core</artifactId>
+      <scope>provided</scope>
     </dependency>
   </dependencies>
 
@@ -114,12 +112,32 @@
   </build>
 
   <profiles>
-    <!-- Both tools use the compiler's internals, so they run on the JDKs that they know. `mvn spotless:apply` formats. -->
+    <!--
+      `mvn -Pchecks verify` runs the unit tests, Error Prone and the formatter's check, and `mvn -Pchecks spotless:apply`
+      formats. Both tools use the compiler's internals, and need a JDK from 17 to 21.
+    -->
     <profile>
       <id>checks</id>
-      <activation>
-        <jdk>[17,22)</jdk>
-      </activation>
+      <properties>
+        <maven.test.skip>false</maven.test.skip>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-test</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>com.fasterxml.jackson.core</groupId>
+          <artifactId>jackson-databind</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>com.h2database</groupId>
+          <artifactId>h2</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
       <build>
         <plugins>
           <plugin>
@@ -128,7 +146,7 @@
               <fork>true</fork>
               <failOnWarning>true</failOnWarning>
               <compilerArgs>
-                <arg>-Xlint:all,-processing,-classfile,-path,-try</arg>
+                <arg>-Xlint:all,-processing,-classfile,-options,-path,-try</arg>
                 <arg>-XDcompilePolicy=simple</arg>
                 <arg>--should-stop=ifError=FLOW</arg>
                 <arg>-Xplugin:ErrorProne</arg>

@@ -1,8 +1,8 @@
 package io.github.qiaotx.spring;
 
 /**
- * Says that a checked transaction rolls back instead of committing, and why. Usually a call was repeated, or failed after
- * it had written. Nothing needs repair, and the transaction may be run again.
+ * Says that a transaction rolls back instead of committing, and why. Usually a call was repeated, failed after it had
+ * written, or has hidden an exception behind status 200. Nothing needs repair, and the transaction may be run again.
  *
  * <p>A method with {@code @GlobalTransactional} throws it. From {@code GlobalTransaction.commit} it is the cause of
  * Seata's exception.

@@ -1,50 +1,53 @@
 package io.github.qiaotx.spring;
 
+import io.github.qiaotx.spring.lock.DataSources;
 import io.github.qiaotx.spring.seata.Coordinator;
+import io.github.qiaotx.spring.seata.RequestMerging;
+import org.apache.seata.core.model.TransactionManager;
 import org.apache.seata.tm.TransactionManagerHolder;
-import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
-import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
 
-/** Adds receipts and business keys to the transactions that Seata's client begins, or says why it cannot. */
+/** Attaches the starter to Seata's client, or says why it cannot. Start reading here. */
 @AutoConfiguration
 @ConditionalOnProperty(name = "seata.enabled", matchIfMissing = true)
-@EnableConfigurationProperties(QiaoProperties.class)
 public class QiaoAutoConfiguration {
     @Bean
-    SmartInitializingSingleton qiaoSeataCheck(QiaoProperties properties) {
-        return () -> SupportedSeata.problem().ifPresent(problem -> {
-            failIfChecked(properties, problem);
-            LoggerFactory.getLogger(getClass()).warn("Qiao's starter does nothing, because {}", problem);
-        });
+    QiaoProperties qiaoProperties(Environment environment) {
+        return QiaoProperties.of(environment);
     }
 
-    private static void failIfChecked(QiaoProperties properties, String problem) {
-        if (properties.checked()) {
-            throw new IllegalStateException("qiao.checked is set, but Qiao's starter cannot work, because " + problem);
-        }
+    /** It runs when all beans exist. Seata's client has connected by then, and has registered the data sources. */
+    @Bean
+    SmartInitializingSingleton qiaoStartupCheck(QiaoProperties properties, ApplicationContext context) {
+        return new StartupCheck(properties, context);
     }
 
     @Configuration(proxyBeanMethods = false)
     @Conditional(SupportedSeata.class)
     static class Transactions {
-        /** It runs before the application's beans are made, which may begin transactions. */
+        /** It runs before Seata's client connects, and before the application's beans can begin transactions. */
         @Bean
-        static BeanFactoryPostProcessor qiaoTransactionManager(Environment environment) {
+        static BeanFactoryPostProcessor qiaoSeataSetup(Environment environment) {
             return beans -> {
-                var current = TransactionManagerHolder.get();
-                // In tests, several applications share Seata's client.
-                var seata = current instanceof ReceiptTransactionManager earlier ? earlier.seata() : current;
-                boolean checked = QiaoProperties.of(environment).checked();
-                TransactionManagerHolder.set(new ReceiptTransactionManager(seata, checked));
+                QiaoProperties properties = QiaoProperties.of(environment);
+                RequestMerging.turnOff();
+                Coordinator.enable();
+                DataSources.enableQueue(properties.lockWait());
+                TransactionManager seata = TransactionManagerHolder.get();
+                if (seata instanceof ReceiptTransactionManager) { // in tests, several applications share the client
+                    seata = ((ReceiptTransactionManager) seata).seata();
+                }
+                TransactionManagerHolder.set(new ReceiptTransactionManager(seata, properties));
             };
         }
 
@@ -52,11 +55,15 @@ public class QiaoAutoConfiguration {
         static BeanPostProcessor qiaoTransactionalMethods(Environment environment) {
             return new TransactionalMethods(QiaoProperties.of(environment).businessKey());
         }
+    }
 
-        /** Seata's client has connected by then. If it could not, a checked transaction fails at its begin. */
+    @Configuration(proxyBeanMethods = false)
+    @Conditional(SupportedSeata.class)
+    @ConditionalOnClass(name = "io.micrometer.core.instrument.binder.MeterBinder")
+    static class Micrometer {
         @Bean
-        SmartInitializingSingleton qiaoCoordinatorCheck(QiaoProperties properties) {
-            return () -> Coordinator.problem().ifPresent(problem -> failIfChecked(properties, problem));
+        QiaoMeters qiaoMeters() {
+            return new QiaoMeters();
         }
     }
 }

@@ -1,18 +1,22 @@
 package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.call.ManualRollback;
+import io.github.qiaotx.spring.caller.Caller;
+import io.github.qiaotx.spring.receipt.HiddenError;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.receipt.Scope;
 import io.github.qiaotx.spring.receipt.Scopes;
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.Exchange;
 import io.github.qiaotx.spring.seata.Hazard;
-import java.util.HashMap;
+import io.github.qiaotx.spring.support.Background;
+import io.github.qiaotx.spring.support.Statistics;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import org.apache.seata.common.Constants;
 import org.apache.seata.core.exception.TmTransactionException;
@@ -22,46 +26,47 @@ import org.apache.seata.core.model.GlobalStatus;
 import org.apache.seata.core.model.TransactionManager;
 import org.apache.seata.core.protocol.transaction.GlobalBeginRequest;
 import org.apache.seata.core.protocol.transaction.GlobalCommitRequest;
+import org.apache.seata.core.protocol.transaction.GlobalRollbackRequest;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /** Opens the initiator's scope at the begin of a transaction, and sends its receipt with the commit. */
 final class ReceiptTransactionManager implements TransactionManager {
     private static final Logger LOG = LoggerFactory.getLogger(ReceiptTransactionManager.class);
-    private static final Set<GlobalStatus> COMMITS = Set.of(
+    private static final List<GlobalStatus> COMMITS = Arrays.asList(
             GlobalStatus.Committed, GlobalStatus.Committing, GlobalStatus.AsyncCommitting, GlobalStatus.CommitRetrying);
 
     /** The true statuses Rollbacking, RollbackRetrying and Rollbacked, which Seata would take for a time-out. */
-    private static final Set<String> ROLLBACKS = Set.of("4", "5", "11");
+    private static final List<String> ROLLBACKS = Arrays.asList("4", "5", "11");
+
+    private static final String HIDDEN_ERROR_REMEDY =
+            "; check the reply and throw an exception, or make the call inside Qiao.acceptErrors";
 
     /** How long after its time-out a transaction that nobody ends is forgotten. It cannot commit by then. */
     private static final long GRACE_MILLIS = TimeUnit.MINUTES.toMillis(10);
 
     private final TransactionManager seata;
     private final boolean checked;
+    private final boolean refuseHiddenErrors;
     private final Map<String, Transaction> open = new ConcurrentHashMap<>();
 
     private static final class Transaction {
         final Scope scope;
-        final CompletableFuture<Void> ended = new CompletableFuture<>();
+        final Future<?> expiry;
 
         /** Seata repeats a commit that throws, and the coordinator gives its reason only until it has rolled back. */
         volatile CommitRefusedException refusal;
 
-        Transaction(Scope scope) {
+        Transaction(Scope scope, Future<?> expiry) {
             this.scope = scope;
+            this.expiry = expiry;
         }
     }
 
-    private record Answer(GlobalStatus status, Map<String, String> head) {
-        String mismatch() {
-            return head.get("qiao-mismatch");
-        }
-    }
-
-    ReceiptTransactionManager(TransactionManager seata, boolean checked) {
+    ReceiptTransactionManager(TransactionManager seata, QiaoProperties properties) {
         this.seata = seata;
-        this.checked = checked;
+        this.checked = properties.checked();
+        this.refuseHiddenErrors = properties.refuseHiddenErrors();
     }
 
     TransactionManager seata() {
@@ -73,33 +78,38 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (name != null && name.startsWith(Constants.SAGA_TRANS_NAME_PREFIX)) { // its steps may be repeated
             return seata.begin(application, group, name, timeout);
         }
-        Map<String, String> head = new HashMap<>(Map.of("qiao-checked", checked ? "1" : ""));
-        TransactionalMethods.businessKey().ifPresent(key -> head.put("qiao-key", key));
-        try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, head)) {
+        String key = TransactionalMethods.businessKey().orElse("");
+        try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, "qiao-checked", flag(), "qiao-key", key)) {
             String xid = seata.begin(application, group, name, timeout);
             if (checked && !exchange.answer().containsKey("qiao-compared")) {
-                seata.rollback(xid);
-                throw new TmTransactionException(TransactionExceptionCode.BeginFailed, cannotCheck());
+                throw refuseBegin(xid, "qiao.checked");
             }
             if (Coordinator.inUse()) {
-                track(Scope.ofInitiator(xid, checked), timeout);
+                track(Scope.ofInitiator(xid, checked, Caller.current()), timeout);
+            } else if (refuseHiddenErrors) {
+                throw refuseBegin(xid, "qiao.refuse-hidden-errors");
             }
             return xid;
         }
     }
 
-    @SuppressWarnings("FutureReturnValueIgnored") // removing an entry cannot fail
+    private TransactionException refuseBegin(String xid, String property) throws TransactionException {
+        seata.rollback(xid);
+        return new TmTransactionException(TransactionExceptionCode.BeginFailed, cannotCheck(property));
+    }
+
     private void track(Scope scope, int timeout) {
-        Transaction transaction = new Transaction(scope);
-        open.put(scope.xid(), transaction);
+        Future<?> expiry = Background.after(timeout + GRACE_MILLIS, () -> forget(scope.xid()));
+        open.put(scope.xid(), new Transaction(scope, expiry));
         Scopes.open(scope);
-        transaction
-                .ended
-                .completeOnTimeout(null, timeout + GRACE_MILLIS, TimeUnit.MILLISECONDS)
-                .thenRun(() -> {
-                    open.remove(scope.xid());
-                    Scopes.close(scope);
-                });
+    }
+
+    private void forget(String xid) {
+        Transaction transaction = open.remove(xid);
+        if (transaction != null) {
+            transaction.expiry.cancel(false);
+            Scopes.close(transaction.scope);
+        }
     }
 
     @Override
@@ -113,58 +123,93 @@ final class ReceiptTransactionManager implements TransactionManager {
             throw transaction.refusal;
         }
         try {
-            GlobalStatus status = checked ? commitOrRefuse(transaction.scope) : commitAndWarn(transaction.scope);
-            transaction.ended.complete(null);
+            GlobalStatus status = commitOrRefuse(transaction.scope);
+            forget(xid);
             return status;
         } catch (CommitRefusedException e) {
+            Statistics.REFUSED_COMMITS.increment();
             transaction.refusal = e;
             throw e;
         }
     }
 
-    private GlobalStatus commitAndWarn(Scope scope) throws TransactionException {
-        Answer answer = send(scope);
-        if (answer.mismatch() != null) {
-            String remedy = "correct its data, and set qiao.checked=true";
-            LOG.warn("Transaction {} has committed, although {}; {}", scope.xid(), answer.mismatch(), remedy);
-        }
-        return answer.status();
-    }
-
     private GlobalStatus commitOrRefuse(Scope scope) throws TransactionException {
         String xid = scope.xid();
-        // An earlier request, whose answer was lost, may have committed.
-        if (Coordinator.problem().isPresent() && !COMMITS.contains(seata.rollback(xid))) {
-            throw new CommitRefusedException(xid, cannotCheck());
+        Receipt receipt = scope.receipt();
+        Optional<HiddenError> hidden = receipt.hiddenError();
+        if (refuseHiddenErrors
+                && hidden.isPresent()
+                && rollsBack(xid, hidden.get().toString())) {
+            Hazard.REFUSED_COMMIT.report(xid, hidden.get().toString());
+            throw new CommitRefusedException(xid, hidden.get() + HIDDEN_ERROR_REMEDY);
         }
-        Answer answer = send(scope);
-        if (COMMITS.contains(answer.status())) {
-            if (!answer.head().containsKey("qiao-compared")) {
-                Hazard.UNCHECKED_COMMIT.report(xid, "an older node has committed it, and given no verdict");
+        if (checked && Coordinator.problem().isPresent() && rollsBack(xid, "")) {
+            throw new CommitRefusedException(xid, cannotCheck("qiao.checked"));
+        }
+        try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, commitHead(scope, receipt))) {
+            GlobalStatus status = seata.commit(xid);
+            if (COMMITS.contains(status)) {
+                Statistics.COMMITTED.increment();
+                reportHazards(xid, exchange.answer(), hidden);
+            } else if (checked) {
+                throwIfRefused(xid, exchange.answer());
             }
-        } else if (answer.mismatch() != null) {
-            throw new CommitRefusedException(xid, answer.mismatch());
-        } else if (ROLLBACKS.contains(answer.head().getOrDefault("qiao-status", ""))) {
+            return status;
+        }
+    }
+
+    /** Asks for a rollback. It returns false if an earlier commit request, whose answer was lost, has succeeded. */
+    private boolean rollsBack(String xid, String cause) throws TransactionException {
+        try (Exchange unused = Exchange.open(GlobalRollbackRequest.class, "qiao-cause", cause)) {
+            return !COMMITS.contains(seata.rollback(xid));
+        }
+    }
+
+    private String[] commitHead(Scope scope, Receipt receipt) {
+        return new String[] {
+            "qiao-receipt", receipt.encode(Receipt.COMMIT_ROOM),
+            "qiao-calls", scope.callNames(),
+            "qiao-checked", flag(),
+            "qiao-failed-calls", flag(),
+            "qiao-xa-failure", flag()
+        };
+    }
+
+    /** Returns the value of a flag that only checked transactions send. */
+    private String flag() {
+        return checked ? "1" : "";
+    }
+
+    /** Reports the reasons to doubt a transaction that has committed. */
+    private void reportHazards(String xid, Map<String, String> verdict, Optional<HiddenError> hidden) {
+        if (checked && !verdict.containsKey("qiao-compared")) {
+            Hazard.UNCHECKED_COMMIT.report(xid, "an older node has committed it, and given no verdict");
+        }
+        String mismatch = verdict.get("qiao-mismatch");
+        if (mismatch != null) {
+            Hazard.ORPHAN_BRANCH.count();
+            LOG.warn(
+                    "Transaction {} has committed, although {}; correct its data, and set qiao.checked=true",
+                    xid,
+                    mismatch);
+        } else if (hidden.isPresent()) {
+            Hazard.HIDDEN_ERROR.report(xid, "it has committed, although " + hidden.get() + HIDDEN_ERROR_REMEDY);
+        }
+    }
+
+    private static void throwIfRefused(String xid, Map<String, String> verdict) {
+        String mismatch = verdict.get("qiao-mismatch");
+        if (mismatch != null) {
+            Hazard.REFUSED_COMMIT.count();
+            throw new CommitRefusedException(xid, mismatch);
+        }
+        if (ROLLBACKS.contains(verdict.get("qiao-status"))) {
             throw new CommitRefusedException(xid, "an XA branch has failed, or somebody else has asked for that");
         }
-        return answer.status();
     }
 
-    private Answer send(Scope scope) throws TransactionException {
-        Map<String, String> head = new HashMap<>();
-        head.put("qiao-receipt", scope.receipt().encode(Receipt.COMMIT_ROOM));
-        head.put("qiao-calls", scope.callNames());
-        if (checked) {
-            head.putAll(Map.of("qiao-checked", "1", "qiao-failed-calls", "1", "qiao-xa-failure", "1"));
-        }
-        try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, head)) {
-            GlobalStatus status = seata.commit(scope.xid());
-            return new Answer(status, exchange.answer());
-        }
-    }
-
-    private static String cannotCheck() {
-        return "qiao.checked is set, but "
+    private static String cannotCheck(String property) {
+        return property + " is set, but "
                 + Coordinator.problem()
                         .orElse("the coordinator's leader does not compare receipts; upgrade every node");
     }
@@ -174,7 +219,7 @@ final class ReceiptTransactionManager implements TransactionManager {
         ManualRollback.leaving(xid);
         GlobalStatus status = seata.rollback(xid);
         ManualRollback.rolledBack(xid);
-        Optional.ofNullable(open.get(xid)).ifPresent(transaction -> transaction.ended.complete(null));
+        forget(xid);
         return status;
     }
 

@@ -1,14 +1,18 @@
 package io.github.qiaotx.spring;
 
+import io.github.qiaotx.spring.support.Binding;
+import io.github.qiaotx.spring.support.Texts;
+import java.lang.annotation.Annotation;
+import java.lang.reflect.Method;
 import java.lang.reflect.UndeclaredThrowableException;
+import java.util.Arrays;
 import java.util.Optional;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.aopalliance.intercept.MethodInvocation;
-import org.apache.seata.core.exception.TransactionException;
-import org.apache.seata.spring.annotation.GlobalTransactional;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.aop.ClassFilter;
 import org.springframework.aop.Pointcut;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.support.AopUtils;
@@ -19,9 +23,12 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.expression.MethodBasedEvaluationContext;
 import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.ParameterNameDiscoverer;
+import org.springframework.expression.EvaluationContext;
 import org.springframework.expression.Expression;
 import org.springframework.expression.ParseException;
 import org.springframework.expression.spel.standard.SpelExpressionParser;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
 
 /**
  * Surrounds Seata's advice of {@code @GlobalTransactional}. It finds the business key before the begin, and unwraps a
@@ -32,56 +39,72 @@ final class TransactionalMethods implements BeanPostProcessor, MethodInterceptor
     private static final int MAX_KEY = 256;
     private static final ThreadLocal<String> KEY = new ThreadLocal<>();
     private static final ParameterNameDiscoverer NAMES = new DefaultParameterNameDiscoverer();
-    private static final Pointcut ANNOTATED = new ComposablePointcut(
-                    new AnnotationMatchingPointcut(GlobalTransactional.class, true))
-            .union(new AnnotationMatchingPointcut(null, GlobalTransactional.class, true));
+    private static final Pointcut ANNOTATED = annotatedMethods();
 
     private final Expression expression;
     private final AtomicBoolean warned = new AtomicBoolean();
 
     TransactionalMethods(String businessKey) {
         try {
-            expression = new SpelExpressionParser().parseExpression(businessKey.isBlank() ? "null" : businessKey);
+            expression =
+                    new SpelExpressionParser().parseExpression(StringUtils.hasText(businessKey) ? businessKey : "null");
         } catch (ParseException e) {
             throw new IllegalArgumentException("qiao.business-key must be an expression such as #orderId", e);
         }
     }
 
+    /** Matches both packages of the annotation, because Apache Seata honours that of {@code io.seata} too. */
+    private static Pointcut annotatedMethods() {
+        ClassLoader loader = TransactionalMethods.class.getClassLoader();
+        ComposablePointcut annotated = new ComposablePointcut((ClassFilter) type -> false);
+        for (String seata : Arrays.asList("org.apache.seata", "io.seata")) {
+            String name = seata + ".spring.annotation.GlobalTransactional";
+            if (ClassUtils.isPresent(name, loader)) {
+                Class<? extends Annotation> annotation =
+                        ClassUtils.resolveClassName(name, loader).asSubclass(Annotation.class);
+                annotated.union(new AnnotationMatchingPointcut(annotation, true));
+                annotated.union(new AnnotationMatchingPointcut(null, annotation, true));
+            }
+        }
+        return annotated;
+    }
+
     /** Returns the business key for a transaction that the current thread begins. */
     static Optional<String> businessKey() {
-        return Optional.ofNullable(KEY.get()).map(key -> key.substring(0, Math.min(key.length(), MAX_KEY)));
+        return Optional.ofNullable(KEY.get()).map(key -> Texts.truncate(key, MAX_KEY));
     }
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
-        if (bean instanceof Advised proxy
-                && !proxy.isFrozen()
+        if (bean instanceof Advised
+                && !((Advised) bean).isFrozen()
                 && AopUtils.canApply(ANNOTATED, AopUtils.getTargetClass(bean))) {
-            proxy.addAdvisor(0, new DefaultPointcutAdvisor(ANNOTATED, this));
+            ((Advised) bean).addAdvisor(0, new DefaultPointcutAdvisor(ANNOTATED, this));
         }
         return bean;
     }
 
     @Override
     public Object invoke(MethodInvocation invocation) throws Throwable {
-        String outer = KEY.get();
-        KEY.set(evaluate(invocation));
-        try {
+        try (Binding unused = Binding.of(KEY, evaluate(invocation))) {
             return invocation.proceed();
-        } catch (TransactionException | UndeclaredThrowableException e) {
+        } catch (Exception e) {
             // A proxy wraps Seata's exception, unless the method declares it.
-            Throwable seatas = e instanceof TransactionException ? e : e.getCause();
-            throw seatas != null && seatas.getCause() instanceof CommitRefusedException refusal ? refusal : e;
-        } finally {
-            KEY.set(outer);
+            Throwable thrown = e instanceof UndeclaredThrowableException ? e.getCause() : e;
+            boolean refused = thrown != null
+                    && thrown.getClass().getName().contains(".seata.core.exception.")
+                    && thrown.getCause() instanceof CommitRefusedException;
+            throw refused ? thrown.getCause() : e;
         }
     }
 
     private String evaluate(MethodInvocation invocation) {
         Object target = invocation.getThis();
-        var method = AopUtils.getMostSpecificMethod(invocation.getMethod(), target == null ? null : target.getClass());
+        Method method =
+                AopUtils.getMostSpecificMethod(invocation.getMethod(), target == null ? null : target.getClass());
         try {
-            var context = new MethodBasedEvaluationContext(target, method, invocation.getArguments(), NAMES);
+            EvaluationContext context =
+                    new MethodBasedEvaluationContext(target, method, invocation.getArguments(), NAMES);
             return expression.getValue(context, String.class);
         } catch (RuntimeException e) { // a key only helps operators, so it fails no transaction
             if (!warned.getAndSet(true)) {

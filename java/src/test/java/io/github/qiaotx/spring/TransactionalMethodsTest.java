@@ -16,6 +16,12 @@ class TransactionalMethodsTest {
         public Optional<String> place(long orderId) {
             return TransactionalMethods.businessKey();
         }
+
+        @SuppressWarnings("deprecation")
+        @io.seata.spring.annotation.GlobalTransactional
+        public Optional<String> placeAsBefore(long orderId) {
+            return TransactionalMethods.businessKey();
+        }
     }
 
     private static Orders orders(String businessKey, MethodInterceptor seata) {
@@ -31,6 +37,7 @@ class TransactionalMethodsTest {
                         .place(7))
                 .contains("order-7");
         assertThat(TransactionalMethods.businessKey()).isEmpty();
+        assertThat(orders("#orderId", call -> call.proceed()).placeAsBefore(8)).contains("8");
     }
 
     @Test
@@ -45,5 +52,6 @@ class TransactionalMethodsTest {
             throw new TransactionException("Failed to report global commit", refusal);
         });
         assertThatThrownBy(() -> orders.place(7)).isSameAs(refusal);
+        assertThatThrownBy(() -> orders.placeAsBefore(7)).isSameAs(refusal);
     }
 }

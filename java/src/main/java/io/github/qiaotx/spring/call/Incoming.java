@@ -1,19 +1,22 @@
 package io.github.qiaotx.spring.call;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.receipt.Scope;
 import io.github.qiaotx.spring.receipt.Scopes;
 import io.github.qiaotx.spring.seata.Exchange;
 import io.github.qiaotx.spring.seata.Hazard;
-import java.util.Arrays;
+import io.github.qiaotx.spring.support.Binding;
+import java.util.ArrayList;
 import java.util.List;
-import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Supplier;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
+import org.springframework.util.ClassUtils;
 
 /** A call in a transaction that this service handles, over any transport. */
 public final class Incoming {
@@ -38,25 +41,35 @@ public final class Incoming {
 
     /** Decodes the value of {@link Call#HEADER}, which may be null, or several that a proxy has joined. */
     public static List<Call> calls(String header) {
-        if (header == null) {
-            return List.of();
+        List<Call> calls = new ArrayList<>();
+        if (header != null) {
+            for (String text : header.split(",", -1)) {
+                Call.parse(text).ifPresent(calls::add);
+            }
         }
-        return Arrays.stream(header.split(",", -1))
-                .flatMap(text -> Call.parse(text).stream())
-                .toList();
+        return calls;
     }
 
-    /** Opens the scope of a handler, which the transport must {@link #end}. */
-    public static Incoming begin(String name, String xid, List<Call> calls) {
+    /**
+     * Opens the scope of a handler, which the transport must {@link #end}.
+     *
+     * @param timeout the caller's time-out in milliseconds if the transport has told it, or else {@link Caller#UNKNOWN}
+     */
+    public static Incoming begin(String name, String xid, List<Call> calls, long timeout) {
         Optional<Call> call = calls.stream().filter(c -> c.xid().equals(xid)).findFirst();
-        if (call.isEmpty() && !WARNED.getAndSet(true)) {
+        if (!call.isPresent() && !WARNED.getAndSet(true)) {
             LOG.warn(
                     "The call {} of transaction {} asks for no receipt, so a repetition of it can commit twice. Give its"
                             + " caller Qiao's starter, and make its HTTP client a bean. Further such calls are not logged.",
                     name,
                     xid);
         }
-        Scope scope = Scope.ofHandler(call.orElse(Call.of(xid)));
+        Call served = call.orElse(Call.of(xid));
+        Caller caller = Caller.of(
+                timeout != Caller.UNKNOWN ? timeout : served.millis("timeout", Caller.UNKNOWN),
+                served.millis("wait", Caller.NEVER),
+                served.checked());
+        Scope scope = Scope.ofHandler(served, caller);
         Scopes.open(scope);
         return new Incoming(scope);
     }
@@ -64,8 +77,7 @@ public final class Incoming {
     /** Checks a request without an XID. One that a confirm or a cancel has sent is in no transaction. */
     public static void checkNoneLost(String name, List<Call> calls, String branchType) throws LostXidException {
         for (Call call : calls) {
-            if (SETTLES.equals(call.parameters().get("type"))
-                    || (branchType != null && branchType.startsWith(SETTLES))) {
+            if (SETTLES.equals(call.parameter("type")) || (branchType != null && branchType.startsWith(SETTLES))) {
                 continue;
             }
             String cause = "the call " + name + " has Qiao-Call, but has lost TX_XID;"
@@ -78,38 +90,47 @@ public final class Incoming {
     }
 
     /** Declares that the current thread runs the handler, until the result is closed. */
-    public Scopes.Binding bind() {
-        Scopes.Binding binding = Scopes.bind(scope);
+    public Binding bind() {
+        Binding scopeBinding = Scopes.bind(scope);
+        Binding callerBinding = scope.caller().bind();
         return () -> {
-            binding.close();
+            callerBinding.close();
+            scopeBinding.close();
             ManualRollback.leaving(scope.xid());
         };
     }
 
     /** Returns the receipt for a reply that begins while the scope is open, if the caller takes one. */
     public Optional<String> provisionalReceipt(boolean returned) {
-        return scope.takesReceipts()
-                ? Optional.of(scope.provisionalReceipt(returned).encode(Receipt.REPLY_ROOM))
-                : Optional.empty();
+        return reply(() -> scope.provisionalReceipt(returned));
     }
 
-    /** Returns the receipt for a reply after an exception, if the caller takes one. It accounts for no work. */
-    public Optional<String> receiptOfFailure() {
-        return scope.takesReceipts() ? Optional.of(scope.emptyReceipt().encode(Receipt.REPLY_ROOM)) : Optional.empty();
+    /**
+     * Returns the receipt for a reply after an exception, if the caller takes one. It accounts for no work, and tells the
+     * caller of the exception, which the reply's status may hide.
+     */
+    public Optional<String> receiptOfFailure(Class<?> exception) {
+        return reply(() -> scope.receiptOfFailure(ClassUtils.getShortName(exception)));
     }
 
     /** Closes the scope, and returns the receipt for a reply that has not begun, if the caller takes one. */
     public Optional<String> end() {
         Scopes.close(scope);
-        return scope.takesReceipts() ? Optional.of(scope.receipt().encode(Receipt.REPLY_ROOM)) : Optional.empty();
+        return reply(scope::receipt);
+    }
+
+    private Optional<String> reply(Supplier<Receipt> receipt) {
+        scope.caller().answered();
+        return scope.takesReceipts() ? Optional.of(receipt.get().encodeReply()) : Optional.empty();
     }
 
     /** Closes the scope of a reply that has begun, and tells the coordinator what is void of its receipt. */
     public void endAfterReply(boolean failed) {
         Scopes.close(scope);
+        scope.caller().answered();
         scope.revocations(failed).forEach((key, except) -> {
             try {
-                Exchange.query(scope.xid(), "qiao-revocation", Map.of("qiao-request", key, "qiao-delivery", except));
+                Exchange.query(scope.xid(), "qiao-revocation", "qiao-request", key, "qiao-delivery", except);
             } catch (TimeoutException | RuntimeException e) {
                 if (failed) {
                     String cause =

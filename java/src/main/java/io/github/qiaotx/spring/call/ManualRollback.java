@@ -6,11 +6,19 @@ import io.github.qiaotx.spring.seata.Hazard;
  * Notices calls that follow a rollback by hand. Seata unbinds the XID then, so their work commits alone. A rollback
  * shows as manual when the same thread ends the transaction again, as {@code @GlobalTransactional} does, or returns from
  * its handler. Such a call may be deliberate, so it is never refused.
- *
- * @param call the name of the first such call, or null
  */
-public record ManualRollback(String xid, String call) {
+public final class ManualRollback {
     private static final ThreadLocal<ManualRollback> LAST = new ThreadLocal<>();
+
+    private final String xid;
+
+    /** The name of the first call after the rollback, or null. */
+    private final String call;
+
+    private ManualRollback(String xid, String call) {
+        this.xid = xid;
+        this.call = call;
+    }
 
     /** Notes that the current thread has rolled a transaction back. */
     public static void rolledBack(String xid) {

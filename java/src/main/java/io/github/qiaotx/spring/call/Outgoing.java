@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring.call;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Scope;
@@ -32,8 +33,13 @@ public final class Outgoing {
             }
             return Optional.empty();
         }
-        Scope scope = Scopes.current(xid).orElseGet(() -> Scope.ofHandler(Call.of(xid)));
-        return Optional.of(scope.call(name));
+        Scope scope = Scopes.current(xid).orElseGet(() -> Scope.ofHandler(Call.of(xid), Caller.unknown()));
+        OutgoingCall call = scope.call(name);
+        call.onDelay(() -> Delays.record(scope));
+        if (AcceptedErrors.active()) {
+            call.acceptErrors();
+        }
+        return Optional.of(call);
     }
 
     /** Returns whether the current thread serves a call in a transaction, and has suspended that. */

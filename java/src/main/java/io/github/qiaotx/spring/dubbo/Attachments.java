@@ -2,24 +2,54 @@ package io.github.qiaotx.spring.dubbo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import io.github.qiaotx.spring.caller.Caller;
 import java.util.Locale;
 import java.util.Map;
+import java.util.regex.Pattern;
+import org.apache.dubbo.common.constants.CommonConstants;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
+import org.apache.dubbo.rpc.RpcContext;
 import org.apache.dubbo.rpc.support.RpcUtils;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.StringUtils;
 
 /** Reads and writes attachments. Their keys may have any letter case, since Triple's headers do not keep it. */
 final class Attachments {
     /** The calling application, which Dubbo replaces when it forwards the other attachments. */
     static final String SENDER = "remote.application";
 
+    private static final Pattern POSITIVE = Pattern.compile("[1-9][0-9]{0,17}");
+    private static final boolean DUBBO_3 = ClassUtils.hasMethod(RpcContext.class, "getServerAttachment");
+
     private Attachments() {}
+
+    /** Returns the attachments that Dubbo passes on to every call of the running provider. */
+    @SuppressWarnings("deprecation") // Dubbo 2.7 has only one context
+    static Map<String, Object> forwarded() {
+        return DUBBO_3
+                ? RpcContext.getServerAttachment().getObjectAttachments()
+                : RpcContext.getContext().getObjectAttachments();
+    }
+
+    /** Returns the consumer's time-out in milliseconds, or {@link Caller#UNKNOWN}. Dubbo 2.7 does not send it. */
+    static long timeout(Invoker<?> invoker, Invocation invocation) {
+        // Triple parses the header grpc-timeout into an attribute. The protocol dubbo has an attachment.
+        Object value = invoker.getUrl().getProtocol().equals("tri")
+                ? invocation.get(CommonConstants.TIMEOUT_KEY)
+                : invocation.getObjectAttachment(CommonConstants.TIMEOUT_KEY);
+        String text = String.valueOf(value);
+        return POSITIVE.matcher(text).matches() ? Long.parseLong(text) : Caller.UNKNOWN;
+    }
 
     /** Returns the text of an attachment, or null. */
     static String get(Map<String, Object> attachments, String key) {
         for (Map.Entry<String, Object> entry : attachments.entrySet()) {
-            if (key.equalsIgnoreCase(entry.getKey()) && entry.getValue() instanceof String text && !text.isBlank()) {
-                return text;
+            Object value = entry.getValue();
+            if (key.equalsIgnoreCase(entry.getKey())
+                    && value instanceof String
+                    && StringUtils.hasText((String) value)) {
+                return (String) value;
             }
         }
         return null;
@@ -40,7 +70,7 @@ final class Attachments {
         StringBuilder escaped = new StringBuilder();
         for (byte b : text.getBytes(UTF_8)) {
             boolean plain = b > 0 && (Character.isLetterOrDigit(b) || "-_.~$&+=:@".indexOf(b) >= 0);
-            escaped.append(plain ? Character.toString(b) : String.format("%%%02X", b));
+            escaped.append(plain ? Character.toString((char) b) : String.format("%%%02X", b));
         }
         return escaped.toString();
     }

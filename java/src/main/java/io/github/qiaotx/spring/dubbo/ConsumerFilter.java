@@ -5,6 +5,8 @@ import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.seata.Coordinator;
+import io.github.qiaotx.spring.seata.SeataPackage;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -19,7 +21,7 @@ import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
 
 /** Asks for the receipt of each attempt of a call. It runs inside of the cluster's retries, and of Seata's filter. */
-@Activate(group = CommonConstants.CONSUMER, order = 1000, onClass = "org.apache.seata.core.context.RootContext")
+@Activate(group = CommonConstants.CONSUMER, order = 1000, onClass = SeataPackage.PROBE)
 public final class ConsumerFilter implements Filter {
     @Override
     public Result invoke(Invoker<?> invoker, Invocation invocation) {
@@ -29,7 +31,7 @@ public final class ConsumerFilter implements Filter {
         Map<String, Object> attachments = invocation.getObjectAttachments();
         String target = Attachments.target(invoker, invocation);
         Optional<OutgoingCall> begun = Outgoing.begin(target, xidToSend(attachments), true);
-        if (begun.isEmpty()) {
+        if (!begun.isPresent()) {
             return invoker.invoke(invocation);
         }
         OutgoingCall call = begun.get();
@@ -91,10 +93,11 @@ public final class ConsumerFilter implements Filter {
         if (receipt != null) { // Dubbo would pass it on in the reply of this service
             Attachments.remove(reply.getObjectAttachments(), Receipt.HEADER);
         }
+        List<String> receipts = receipt == null ? Collections.emptyList() : Collections.singletonList(receipt);
         if (reply.hasException()) {
-            call.failed();
+            call.answeredWithError(receipts);
         } else {
-            call.succeeded(receipt == null ? List.of() : List.of(receipt));
+            call.succeeded(receipts);
         }
     }
 }

@@ -5,31 +5,23 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
-import org.springframework.boot.web.client.RestClientCustomizer;
-import org.springframework.boot.web.client.RestTemplateCustomizer;
-import org.springframework.boot.web.servlet.FilterRegistrationBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.ImportSelector;
+import org.springframework.core.type.AnnotationMetadata;
+import org.springframework.util.ClassUtils;
 
 /** Adds receipts to the HTTP server and clients that the application has. */
 @AutoConfiguration
 @Conditional(SupportedSeata.class)
-@ConditionalOnClass(name = "org.springframework.web.client.RestClient")
+@ConditionalOnClass(name = "org.springframework.web.client.RestTemplate")
+@Import(ClientCustomizers.class)
 public class HttpAutoConfiguration {
     @Bean
     static BeanPostProcessor qiaoHttpClients() {
-        return ReceiptInterceptor.forBeans();
-    }
-
-    @Bean
-    RestTemplateCustomizer qiaoRestTemplateCustomizer() {
-        return ReceiptInterceptor::addTo;
-    }
-
-    @Bean
-    RestClientCustomizer qiaoRestClientCustomizer() {
-        return ReceiptInterceptor::addTo;
+        return new HttpClients();
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -43,27 +35,18 @@ public class HttpAutoConfiguration {
 
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
-    static class Servlet {
-        /** It follows Spring Security, so that strangers cause no reports, and precedes the application's filters. */
-        @Bean
-        FilterRegistrationBean<ReceiptFilter> qiaoReceiptFilter() {
-            var registration = new FilterRegistrationBean<>(new ReceiptFilter());
-            registration.setOrder(-1);
-            return registration;
-        }
-    }
+    @Import(ServletApiSelector.class)
+    static class Servlet {}
 
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass(name = "org.springframework.web.servlet.DispatcherServlet")
-    static class Mvc {
-        @Bean
-        ReturnedBodies qiaoReturnedBodies() {
-            return new ReturnedBodies();
-        }
-
-        @Bean
-        ThrownExceptions qiaoThrownExceptions() {
-            return new ThrownExceptions();
+    /** Spring 5 has the older servlet API. The second artifact has a generated copy of the package for it. */
+    static final class ServletApiSelector implements ImportSelector {
+        @Override
+        public String[] selectImports(AnnotationMetadata metadata) {
+            boolean spring5 = !ClassUtils.isPresent(
+                    "org.springframework.http.HttpStatusCode", getClass().getClassLoader());
+            return new String[] {
+                "io.github.qiaotx.spring." + (spring5 ? "javaxservlet" : "servlet") + ".ServletConfiguration"
+            };
         }
     }
 }

@@ -5,14 +5,15 @@ import io.github.qiaotx.spring.receipt.OutgoingCall;
 import java.io.FilterInputStream;
 import java.io.IOException;
 import java.io.InputStream;
+import java.util.Arrays;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
 
 /** What all HTTP clients do for a call. */
 final class HttpCalls {
-    private static final Set<String> SAFE_METHODS = Set.of("GET", "HEAD", "OPTIONS", "TRACE");
+    private static final List<String> SAFE_METHODS = Arrays.asList("GET", "HEAD", "OPTIONS", "TRACE");
     private static final int FIRST_ERROR = 400;
 
     private HttpCalls() {}
@@ -25,10 +26,11 @@ final class HttpCalls {
 
     /** Records the outcome of a call by the head of its reply. The receipts may be null. */
     static void settle(OutgoingCall call, int status, Collection<String> receipts) {
+        Collection<String> values = receipts == null ? Collections.emptyList() : receipts;
         if (status >= FIRST_ERROR) {
-            call.failed();
+            call.answeredWithError(values);
         } else {
-            call.succeeded(receipts == null ? List.of() : receipts);
+            call.succeeded(values);
         }
     }
 

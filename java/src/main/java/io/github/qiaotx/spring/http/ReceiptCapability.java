@@ -4,6 +4,7 @@ import feign.Capability;
 import feign.Client;
 import feign.Request;
 import feign.Response;
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Receipt;
@@ -13,7 +14,7 @@ import java.io.InputStreamReader;
 import java.io.Reader;
 import java.nio.charset.Charset;
 import java.util.Collection;
-import java.util.List;
+import java.util.Collections;
 import java.util.Map;
 import java.util.Optional;
 import java.util.TreeMap;
@@ -29,16 +30,16 @@ public final class ReceiptCapability implements Capability {
     private static Response execute(Client client, Request request, Request.Options options) throws IOException {
         Map<String, Collection<String>> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
         headers.putAll(request.headers());
-        String xid = headers.getOrDefault(RootContext.KEY_XID, List.of()).stream()
+        String xid = headers.getOrDefault(RootContext.KEY_XID, Collections.emptyList()).stream()
                 .findFirst()
                 .orElse(null);
         Optional<OutgoingCall> begun = HttpCalls.begin(request.httpMethod().name(), request.url(), xid);
-        if (begun.isEmpty()) {
+        if (!begun.isPresent()) {
             return client.execute(request, options);
         }
         OutgoingCall call = begun.get();
-        headers.put(RootContext.KEY_XID, List.of(call.xid()));
-        headers.put(Call.HEADER, List.of(call.header()));
+        headers.put(RootContext.KEY_XID, Collections.singletonList(call.xid()));
+        headers.put(Call.HEADER, Collections.singletonList(call.header() + ";timeout=" + timeout(options)));
         Request extended = Request.create(
                 request.httpMethod(),
                 request.url(),
@@ -56,6 +57,12 @@ public final class ReceiptCapability implements Capability {
         }
     }
 
+    /** Returns the read time-out, by which the called service limits its waits for rows. */
+    private static long timeout(Request.Options options) {
+        int millis = options.readTimeoutMillis();
+        return millis > 0 ? Math.min(millis, Caller.NEVER) : Caller.NEVER;
+    }
+
     private static Response watched(Response response, OutgoingCall call) throws IOException {
         Response.Body body = response.body();
         if (body == null || body.isRepeatable()) {
@@ -67,7 +74,20 @@ public final class ReceiptCapability implements Capability {
     }
 
     /** Closing it closes the client's own body, which may do more than close the stream. */
-    private record Watched(Response.Body body, InputStream asInputStream) implements Response.Body {
+    private static final class Watched implements Response.Body {
+        private final Response.Body body;
+        private final InputStream stream;
+
+        Watched(Response.Body body, InputStream stream) {
+            this.body = body;
+            this.stream = stream;
+        }
+
+        @Override
+        public InputStream asInputStream() {
+            return stream;
+        }
+
         @Override
         public Integer length() {
             return body.length();
@@ -80,7 +100,7 @@ public final class ReceiptCapability implements Capability {
 
         @Override
         public Reader asReader(Charset charset) {
-            return new InputStreamReader(asInputStream, charset);
+            return new InputStreamReader(stream, charset);
         }
 
         @Override

@@ -2,31 +2,50 @@ package io.github.qiaotx.spring.lock;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.BooleanSupplier;
 import java.util.function.IntSupplier;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 
 /**
- * Keeps one connection of a pool from global transactions while statements wait. Each waiter has a connection, and the
- * holder of its row needs one to go on or to roll back. While nobody waits, the gate is open.
+ * Shares a pool between the statements that wait for rows and everybody else. While nobody waits, it does nothing.
+ *
+ * <ul>
+ *   <li>Waiters may keep half of the pool's connections. Further ones give theirs back if they can.
+ *   <li>Those that cannot may keep all connections but one, which the row's holder needs to go on or to roll back. The
+ *       gate then holds new global transactions back, in the order of their arrival.
+ *   <li>If it has held one back for too long, the pool is <em>rationed</em>: the waits beyond the half are cut short, and
+ *       the gate opens. That lasts until a wait is granted, or none is left.
+ * </ul>
  */
 final class ConnectionGate {
-    /** Hikari's default time-out. After it the pool alone decides. */
-    private static final Duration MAX_DELAY = Duration.ofSeconds(30);
-
     private static final int REMEMBERED_ROWS = 10_000;
 
-    private record Wait(String xid, Set<String> rows) {}
+    /** A statement that keeps its connection while it waits. A lookup of keys has no rows. */
+    private static final class Wait {
+        final String xid;
+        final Set<String> rows;
+        final Runnable cancel;
+        volatile boolean cutShort;
+
+        Wait(String xid, Set<String> rows, Runnable cancel) {
+            this.xid = xid;
+            this.rows = rows;
+            this.cancel = cancel;
+        }
+    }
 
     private final IntSupplier poolSize;
     private final Lock lock = new ReentrantLock();
@@ -34,26 +53,31 @@ final class ConnectionGate {
     private final List<Thread> arrivals = new ArrayList<>();
     private final IdentityHashMap<Connection, String> xidByConnection = new IdentityHashMap<>();
     private final List<Wait> waits = new ArrayList<>();
-    private final Map<String, String> xidByRow = new LinkedHashMap<>(16, 0.75f, true) {
+    private final Map<String, String> xidByRow = new LinkedHashMap<String, String>(16, 0.75f, true) {
         @Override
         protected boolean removeEldestEntry(Map.Entry<String, String> eldest) {
             return size() > REMEMBERED_ROWS;
         }
     };
+    private boolean rationed;
 
     ConnectionGate(IntSupplier poolSize) {
         this.poolSize = poolSize;
     }
 
-    /** Returns a connection for a global transaction, in the order of arrival. {@link #leave} follows its close. */
-    Connection enter(String xid, Action<Connection> checkout) throws Throwable {
-        long deadline = System.nanoTime() + MAX_DELAY.toNanos();
+    /**
+     * Returns a connection for a global transaction. {@link #leave} follows its close.
+     *
+     * @param patienceMillis how long the gate may hold the caller back. After that the pool alone decides.
+     */
+    Connection enter(String xid, long patienceMillis, Action<Connection> checkout) throws Throwable {
+        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(patienceMillis);
         change(() -> arrivals.add(Thread.currentThread()));
         try {
             while (true) {
-                awaitTurn(xid, deadline);
+                change(() -> awaitTurn(xid, deadline));
                 Connection connection = checkout.run();
-                if (admit(xid, connection, deadline)) {
+                if (locked(() -> admit(xid, connection, deadline))) {
                     return connection;
                 }
                 connection.close(); // the gate has closed while the caller waited in the pool
@@ -61,6 +85,11 @@ final class ConnectionGate {
         } finally {
             change(() -> arrivals.remove(Thread.currentThread()));
         }
+    }
+
+    /** Counts the new connection of a statement that has waited without one. It has had its turn already. */
+    void reenter(String xid, Connection connection) {
+        change(() -> xidByConnection.put(connection, xid));
     }
 
     void leave(Connection connection) {
@@ -72,80 +101,131 @@ final class ConnectionGate {
         change(() -> rows.forEach(row -> xidByRow.put(row, xid)));
     }
 
-    /** Runs a wait with the gate closed. It returns nothing, at once, if that would leave no connection. */
-    <T> Optional<T> whileWaiting(String xid, Set<String> rows, Supplier<T> waiting) {
-        Wait wait = new Wait(xid, rows);
-        if (!start(wait)) {
+    /**
+     * Runs a wait for rows during which the statement keeps its connection.
+     *
+     * @param cancel makes {@code reserve} return early, and must not block
+     * @param canGiveBack whether the statement could wait without its connection
+     * @return nothing, at once, if the statement is to do that
+     */
+    Optional<WaitResult> awaitRows(
+            String xid, Set<String> rows, BooleanSupplier reserve, Runnable cancel, boolean canGiveBack) {
+        Wait wait = new Wait(xid, rows, cancel);
+        if (!locked(() -> mayWaitForRows(wait, canGiveBack) && start(wait))) {
+            return canGiveBack
+                    ? Optional.empty()
+                    : Optional.of(wait.cutShort ? WaitResult.CUT_SHORT : WaitResult.REFUSED);
+        }
+        try {
+            if (!reserve.getAsBoolean()) {
+                return Optional.of(wait.cutShort ? WaitResult.CUT_SHORT : WaitResult.REFUSED);
+            }
+            change(() -> rationed = false);
+            // The cancellation may have ended the grant too. That is harmless, since the registration decides.
+            return Optional.of(WaitResult.GRANTED);
+        } finally {
+            change(() -> finish(wait));
+        }
+    }
+
+    /** Runs a lookup, which needs a second connection. It returns nothing, at once, if none could come free. */
+    <T> Optional<T> awaitLookup(String xid, Supplier<T> lookup) {
+        Wait wait = new Wait(xid, Collections.emptySet(), () -> {});
+        if (!locked(() -> start(wait))) {
             return Optional.empty();
         }
         try {
-            return Optional.of(waiting.get());
+            return Optional.of(lookup.get());
         } finally {
-            change(() -> waits.remove(wait));
+            change(() -> finish(wait));
         }
+    }
+
+    // The methods from here to size() require the lock.
+
+    private boolean mayWaitForRows(Wait wait, boolean canGiveBack) {
+        if (rowWaits().size() < half()) {
+            return true;
+        }
+        // A transaction that is the only one to want its rows is not the cause of the shortage.
+        wait.cutShort = rationed && waits.stream().anyMatch(other -> !Collections.disjoint(other.rows, wait.rows));
+        return !canGiveBack && !wait.cutShort;
     }
 
     private boolean start(Wait wait) {
-        lock.lock();
-        try {
-            waits.add(wait);
-            // A holder may keep its connection until it has rolled back, as with JPA's open-in-view.
-            long pinned = xidByConnection.values().stream()
-                    .filter(xid -> isWaiting(xid) || isAwaited(xid))
-                    .count();
-            if (pinned < size()) {
-                return true;
-            }
-            waits.remove(wait);
-            return false;
-        } finally {
-            lock.unlock();
+        waits.add(wait);
+        // A holder may keep its connection until it has rolled back, as with JPA's open-in-view.
+        long pinned = xidByConnection.values().stream()
+                .filter(xid -> isWaiting(xid) || isAwaited(xid))
+                .count();
+        if (pinned < size()) {
+            return true;
         }
+        waits.remove(wait);
+        return false;
+    }
+
+    private void finish(Wait wait) {
+        waits.remove(wait);
+        rationed &= !rowWaits().isEmpty();
     }
 
     private void awaitTurn(String xid, long deadline) {
-        lock.lock();
         try {
-            while (!mayEnter(xid, deadline)) {
-                changed.awaitNanos(deadline - System.nanoTime());
+            while (!mayEnter(xid)) {
+                if (changed.awaitNanos(deadline - System.nanoTime()) <= 0) {
+                    ration();
+                    return;
+                }
             }
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt(); // the pool reacts to it
-        } finally {
-            lock.unlock();
+        }
+    }
+
+    /** Cuts the newest waits short, so that half of the pool is left for others. */
+    private void ration() {
+        List<Wait> rowWaits = rowWaits();
+        rationed = !rowWaits.isEmpty();
+        for (Wait wait : rowWaits.subList(Math.min(half(), rowWaits.size()), rowWaits.size())) {
+            wait.cutShort = true;
+            wait.cancel.run();
         }
     }
 
     private boolean admit(String xid, Connection connection, long deadline) {
-        lock.lock();
-        try {
-            xidByConnection.keySet().removeIf(ConnectionGate::isClosed);
-            if (!mayEnter(xid, deadline)) {
-                return false;
-            }
-            arrivals.remove(Thread.currentThread());
-            xidByConnection.put(connection, xid);
-            return true;
-        } finally {
-            lock.unlock();
+        xidByConnection.keySet().removeIf(ConnectionGate::isClosed);
+        if (!mayEnter(xid) && deadline - System.nanoTime() > 0) {
+            return false;
         }
+        arrivals.remove(Thread.currentThread());
+        xidByConnection.put(connection, xid);
+        return true;
     }
 
-    private boolean mayEnter(String xid, long deadline) {
+    private boolean mayEnter(String xid) {
         return waits.isEmpty()
+                || rationed
                 || xidByConnection.size() + arrivals.indexOf(Thread.currentThread()) < size() - 1
                 || xidByConnection.containsValue(xid) // it would keep that connection meanwhile
                 || isAwaited(xid)
-                || deadline - System.nanoTime() <= 0
                 || Thread.currentThread().isInterrupted();
     }
 
+    private List<Wait> rowWaits() {
+        return waits.stream().filter(wait -> !wait.rows.isEmpty()).collect(Collectors.toList());
+    }
+
     private boolean isWaiting(String xid) {
-        return waits.stream().anyMatch(wait -> wait.xid().equals(xid));
+        return waits.stream().anyMatch(wait -> wait.xid.equals(xid));
     }
 
     private boolean isAwaited(String xid) {
-        return waits.stream().flatMap(wait -> wait.rows().stream()).anyMatch(row -> xid.equals(xidByRow.get(row)));
+        return waits.stream().flatMap(wait -> wait.rows.stream()).anyMatch(row -> xid.equals(xidByRow.get(row)));
+    }
+
+    private int half() {
+        return size() / 2;
     }
 
     /** Some pools take a negative size for no limit. */
@@ -164,11 +244,19 @@ final class ConnectionGate {
     }
 
     private void change(Runnable change) {
+        locked(() -> {
+            change.run();
+            return true;
+        });
+    }
+
+    /** Runs an action under the lock, and wakes those at the gate. */
+    private boolean locked(BooleanSupplier action) {
         lock.lock();
         try {
-            change.run();
-            changed.signalAll();
+            return action.getAsBoolean();
         } finally {
+            changed.signalAll();
             lock.unlock();
         }
     }

@@ -1,27 +1,36 @@
 package io.github.qiaotx.spring.lock;
 
 import java.sql.Statement;
-import java.util.Arrays;
-import java.util.List;
+import java.util.Collections;
+import java.util.HashSet;
+import java.util.Objects;
 import java.util.Set;
-import java.util.stream.Collectors;
 import org.apache.seata.rm.datasource.exec.BaseTransactionalExecutor;
 import org.apache.seata.rm.datasource.sql.struct.TableRecords;
 
 /** Has Seata spell the keys of rows, which its releases do differently. It offers that to its executors only. */
 final class LockKeys extends BaseTransactionalExecutor<Void, Statement> {
     private LockKeys() {
-        super(null, null, List.of());
+        super(null, null, Collections.emptyList());
     }
 
     /** Returns a lock key for each row. Seata refuses values with a comma. */
     static Set<String> of(TableRecords records) {
-        if (records.size() == 0) {
-            return Set.of();
+        return split(new LockKeys().buildLockKey(records));
+    }
+
+    /** Splits a lock key such as {@code a:1,2;b:3} into {@code a:1}, {@code a:2} and {@code b:3}. It may be null. */
+    static Set<String> split(String lockKey) {
+        Set<String> rows = new HashSet<>();
+        for (String part : Objects.toString(lockKey, "").split(";", -1)) {
+            int keys = part.indexOf(':') + 1;
+            if (keys > 0) {
+                for (String key : part.substring(keys).split(",", -1)) {
+                    rows.add(part.substring(0, keys) + key);
+                }
+            }
         }
-        String table = records.getTableMeta().getTableName() + ":";
-        String keys = new LockKeys().buildLockKey(records).substring(table.length());
-        return Arrays.stream(keys.split(",", -1)).map(table::concat).collect(Collectors.toSet());
+        return rows;
     }
 
     @Override

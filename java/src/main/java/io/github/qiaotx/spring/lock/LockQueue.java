@@ -2,11 +2,12 @@ package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.Exchange;
-import java.time.Duration;
-import java.util.Map;
+import io.github.qiaotx.spring.support.Background;
+import io.github.qiaotx.spring.support.Statistics;
+import java.util.Arrays;
 import java.util.Set;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
 import org.apache.seata.core.protocol.transaction.GlobalLockQueryRequest;
 import org.apache.seata.core.protocol.transaction.GlobalLockQueryResponse;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
@@ -16,62 +17,89 @@ import org.springframework.core.NestedExceptionUtils;
 
 /** Sends Reserve and Release of {@code docs/extensions.md}. A row is a lock key of its own, such as {@code stock:1}. */
 final class LockQueue {
+    /** The key of the head map that names the holder. */
+    static final String HOLDER = "qiao-reserve";
+
+    /** The member of Seata's application data which says that the caller holds locks in the database. */
+    static final String EXPLICIT_TRANSACTION = "\"autoCommit\":false";
+
     private static final Logger LOG = LoggerFactory.getLogger(LockQueue.class);
-    private static final String REQUEST_KEY = "qiao-request";
 
     /** A local transaction. Its name is also the idempotency key of its branch, so it is never used again. */
-    record Holder(String xid, String resource, String name) {}
+    static final class Holder {
+        final String xid;
+        final String resource;
+        final String name;
+
+        Holder(String xid, String resource, String name) {
+            this.xid = xid;
+            this.resource = resource;
+            this.name = name;
+        }
+    }
+
+    private final long maxWait;
+
+    LockQueue(long maxWaitMillis) {
+        this.maxWait = maxWaitMillis;
+    }
+
+    /** Returns {@code qiao.lock-wait} in milliseconds. */
+    long maxWait() {
+        return maxWait;
+    }
 
     boolean available() {
         return Coordinator.supports("reserve");
     }
 
     /**
-     * Waits for the holder's turn, and returns whether it has come.
+     * Asks for rows, and returns whether they are granted within the given time.
      *
      * @param holdsLocks whether the holder has locks in the database, which the rollback of another may need
      */
-    boolean reserve(Holder holder, Set<String> rows, Duration wait, boolean holdsLocks) {
+    boolean reserve(Holder holder, Set<String> rows, long waitMillis, boolean holdsLocks) {
         GlobalLockQueryRequest request = request(holder);
         request.setLockKey(String.join(";", rows));
-        request.setApplicationData(holdsLocks ? "{\"autoCommit\":false}" : null);
-        return send(request, Map.of("qiao-reserve", holder.name(), "qiao-wait", String.valueOf(wait.toMillis())));
+        request.setApplicationData(holdsLocks ? "{" + EXPLICIT_TRANSACTION + "}" : null);
+        return send(request, HOLDER, holder.name, "qiao-wait", String.valueOf(waitMillis));
     }
 
-    /** Ends a local transaction and its turn. A branch that Seata registers meanwhile saves the release. */
-    Object finish(Holder holder, Action<Object> ending) throws Throwable {
-        Exchange registration = Exchange.open(BranchRegisterRequest.class, Map.of(REQUEST_KEY, holder.name()));
-        try (registration) {
-            return ending.run();
+    /** Is {@link #reserve} for rows that are known to be taken. It counts the wait for the meters. */
+    boolean await(Holder holder, Set<String> rows, long waitMillis, boolean holdsLocks) {
+        long start = System.nanoTime();
+        Statistics.WAITING.increment();
+        try {
+            boolean granted = reserve(holder, rows, waitMillis, holdsLocks);
+            long elapsed = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
+            (granted ? Statistics.GRANTED_WAITS : Statistics.REFUSED_WAITS).add(elapsed);
+            return granted;
         } finally {
-            if (!registration.answer().containsKey(REQUEST_KEY)) {
-                release(holder);
-            }
+            Statistics.WAITING.decrement();
         }
     }
 
     /** Ends the holder's turn for all its rows, without waiting for the answer. */
     void release(Holder holder) {
-        Map<String, String> head = Map.of("qiao-release", "holder", "qiao-reserve", holder.name());
-        Background.THREADS.execute(() -> send(request(holder), head));
+        Background.THREADS.execute(() -> send(request(holder), "qiao-release", "holder", HOLDER, holder.name));
     }
 
     private static GlobalLockQueryRequest request(Holder holder) {
         GlobalLockQueryRequest request = new GlobalLockQueryRequest();
-        request.setXid(holder.xid());
-        request.setResourceId(holder.resource());
+        request.setXid(holder.xid);
+        request.setResourceId(holder.resource);
         return request;
     }
 
-    private static boolean send(GlobalLockQueryRequest request, Map<String, String> head) {
+    private static boolean send(GlobalLockQueryRequest request, String... head) {
         try (Exchange exchange = Exchange.open(GlobalLockQueryRequest.class, head)) {
             Object answer = RmNettyRemotingClient.getInstance().sendSyncRequest(request);
-            return answer instanceof GlobalLockQueryResponse response && response.isLockable();
+            return answer instanceof GlobalLockQueryResponse && ((GlobalLockQueryResponse) answer).isLockable();
         } catch (TimeoutException | RuntimeException e) {
             if (NestedExceptionUtils.getMostSpecificCause(e) instanceof InterruptedException) {
                 Thread.currentThread().interrupt(); // Seata has cleared the flag
             }
-            LOG.debug("The coordinator has not answered {} {}", request, head, e);
+            LOG.debug("The coordinator has not answered {} {}", request, Arrays.asList(head), e);
             return false;
         }
     }

@@ -10,32 +10,37 @@ import java.util.Objects;
 import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
-import java.util.stream.IntStream;
+import java.util.stream.Collectors;
 import org.apache.seata.rm.datasource.sql.SQLVisitorFactory;
 import org.apache.seata.sqlparser.ParametersHolder;
+import org.apache.seata.sqlparser.SQLRecognizer;
 import org.apache.seata.sqlparser.SQLType;
 import org.apache.seata.sqlparser.WhereRecognizer;
 import org.apache.seata.sqlparser.util.ColumnUtils;
 
-/**
- * An UPDATE, DELETE or SELECT FOR UPDATE of one table, as Seata's parser prints it.
- *
- * @param from the table with its alias
- * @param tail ORDER BY and LIMIT
- * @param parameters the statement's index of each parameter of the condition and the tail
- * @param equalities by column in lower case, the values that every matching row has
- */
-record LockingStatement(
-        boolean writes,
-        String table,
-        String from,
-        String where,
-        String tail,
-        List<Integer> parameters,
-        Map<String, Operand> equalities) {
+/** A SELECT FOR UPDATE of one table, as Seata's parser prints it. */
+final class LockingStatement {
+    private static final int FLAGS = Pattern.CASE_INSENSITIVE;
+    private static final Pattern MAY_LOCK = Pattern.compile("\\bFOR\\s+UPDATE\\b", FLAGS);
+    private static final Pattern OWN_WAIT = Pattern.compile("\\b(NOWAIT|SKIP\\s+LOCKED|WAIT\\s+\\d)", FLAGS);
+    private static final Pattern STRING = Pattern.compile("'[^']*'");
+    private static final Pattern NO_CONJUNCTION = Pattern.compile("\\b(XOR|BETWEEN|CASE)\\b|[|#]|--|/\\*", FLAGS);
+    private static final Pattern OR_OR_PARENTHESIS = Pattern.compile("\\sOR\\s|[()]", FLAGS);
+    private static final Pattern TABLE = Pattern.compile("[^\\s,()]+");
+    private static final Pattern AND = Pattern.compile("\\sAND\\s", FLAGS);
+    private static final Pattern EQUALITY = Pattern.compile("(?:\\w+\\.)?([`\"]?\\w+[`\"]?) = (\\?|0|[1-9]\\d*)");
+    private static final Pattern SIDE_EFFECT = Pattern.compile("@|\\b(?!NOW\\()\\w+[`\"]?\\(|\\bFOR\\s", FLAGS);
 
-    /** A number, or {@code ?} for the parameter at that position of the condition. */
-    record Operand(String text, int position) {
+    /** A number, or {@code ?} for the parameter at a position of the condition. */
+    static final class Operand {
+        private final String text;
+        private final int position;
+
+        Operand(String text, int position) {
+            this.text = text;
+            this.position = position;
+        }
+
         Optional<String> integer(List<Object> values) {
             if (!text.equals("?")) {
                 return Optional.of(text);
@@ -45,42 +50,75 @@ record LockingStatement(
         }
     }
 
-    private static final int FLAGS = Pattern.CASE_INSENSITIVE;
-    private static final Pattern MAY_LOCK = Pattern.compile("\\b(UPDATE|DELETE)\\b", FLAGS);
-    private static final Pattern OWN_WAIT = Pattern.compile("\\b(NOWAIT|SKIP\\s+LOCKED|WAIT\\s+\\d)", FLAGS);
-    private static final Pattern STRING = Pattern.compile("'[^']*'");
-    private static final Pattern GROUP = Pattern.compile("\\(([^()]*)\\)");
-    private static final Pattern NO_CONJUNCTION = Pattern.compile("\\b(OR|XOR|BETWEEN|CASE)\\b|[|#]|--|/\\*", FLAGS);
-    private static final Pattern AND = Pattern.compile("\\sAND\\s", FLAGS);
-    private static final Pattern EQUALITY = Pattern.compile("(?:\\w+\\.)?([`\"]?\\w+[`\"]?) = (\\?|0|[1-9]\\d*)");
-    private static final Pattern SIDE_EFFECT = Pattern.compile("@|\\b(?!NOW\\()\\w+[`\"]?\\(|\\bFOR\\s", FLAGS);
+    private final String table;
+    private final String alias;
+    private final String where;
+
+    /** ORDER BY and LIMIT. */
+    private final String tail;
+
+    /** The statement's index of each parameter of the condition and the tail. */
+    private final List<Integer> parameters;
+
+    private final List<Map<String, Operand>> alternatives;
+    private final boolean ownWait;
+
+    private LockingStatement(WhereRecognizer recognizer, String sql, String dbType) {
+        ParametersHolder indexes = indexesOf(sql);
+        ArrayList<List<Object>> used = new ArrayList<>(Collections.singletonList(new ArrayList<>()));
+        table = recognizer.getTableName();
+        alias = Objects.toString(recognizer.getTableAlias(), "");
+        where = recognizer.getWhereCondition(indexes, used);
+        tail = Objects.toString(recognizer.getOrderByCondition(indexes, used), "") + " "
+                + Objects.toString(recognizer.getLimitCondition(indexes, used), "");
+        parameters = used.get(0).stream().map(Integer.class::cast).collect(Collectors.toList());
+        alternatives = splitAlternatives(where, dbType);
+        ownWait = OWN_WAIT.matcher(withoutStrings(sql)).find();
+    }
 
     /** Is false for most statements that lock nothing, and far cheaper than {@link #parse}. */
     static boolean mayLock(String sql) {
         return MAY_LOCK.matcher(sql).find();
     }
 
-    /** Returns the statements of a text that queue. One that says how long it waits for a lock does not. */
-    static List<LockingStatement> parse(String sql, String dbType) {
-        var recognizers = SQLVisitorFactory.get(sql, dbType);
-        if (recognizers == null || OWN_WAIT.matcher(withoutStrings(sql)).find()) {
-            return List.of();
+    /** Returns the statement, unless it is no locking query of one table that Seata's parser can read. */
+    static Optional<LockingStatement> parse(String sql, String dbType) {
+        try {
+            List<SQLRecognizer> parts = SQLVisitorFactory.get(sql, dbType);
+            if (parts == null || parts.size() != 1 || parts.get(0).getSQLType() != SQLType.SELECT_FOR_UPDATE) {
+                return Optional.empty();
+            }
+            return Optional.of(new LockingStatement((WhereRecognizer) parts.get(0), sql, dbType))
+                    .filter(statement -> TABLE.matcher(statement.table).matches());
+        } catch (RuntimeException unreadable) { // such as the join that Seata makes for an update with joins
+            return Optional.empty();
         }
-        return recognizers.stream()
-                .filter(r -> List.of(SQLType.UPDATE, SQLType.DELETE, SQLType.SELECT_FOR_UPDATE)
-                        .contains(r.getSQLType()))
-                .map(r -> of((WhereRecognizer) r, indexesOf(sql), dbType))
-                .toList();
     }
 
-    /** Returns the values of {@link #parameters} for each entry of a batch, from Seata's values of each parameter. */
-    List<List<Object>> batch(Map<Integer, ? extends List<Object>> arguments) {
-        int size = parameters.isEmpty() ? 1 : arguments.get(parameters.get(0)).size();
-        return IntStream.range(0, size)
-                .mapToObj(entry -> parameters.stream()
-                        .map(i -> arguments.get(i).get(entry))
-                        .toList())
-                .toList();
+    String table() {
+        return table;
+    }
+
+    /** Returns whether the statement says itself how long it waits for a lock, as with NOWAIT. It does not queue then. */
+    boolean hasOwnWait() {
+        return ownWait;
+    }
+
+    boolean hasSameCondition(LockingStatement other) {
+        return table.equals(other.table) && where.equals(other.where);
+    }
+
+    /**
+     * Returns the equalities of each alternative of the condition, by column in lower case. For example, {@code id = 1
+     * AND n > 0 OR id = 2} has the alternatives {@code {id: 1}} and {@code {id: 2}}. Seata joins a batch like that.
+     */
+    List<Map<String, Operand>> alternatives() {
+        return alternatives;
+    }
+
+    /** Picks the values for the condition and the tail from those of all parameters. */
+    List<Object> values(Map<Integer, Object> valueByIndex) {
+        return parameters.stream().map(valueByIndex::get).collect(Collectors.toList());
     }
 
     /** Returns whether a query with the same condition is known to change nothing. */
@@ -88,47 +126,66 @@ record LockingStatement(
         return !SIDE_EFFECT.matcher(withoutStrings(where + " " + tail)).find();
     }
 
-    /** Returns the query for columns of the rows of a batch, which has the form of Seata's before image. */
-    String query(List<String> columns, int batchSize) {
-        String condition = String.join(" OR ", Collections.nCopies(batchSize, "(" + where + ")"));
-        return "SELECT " + String.join(", ", columns) + " FROM " + from + (where.isBlank() ? "" : " WHERE " + condition)
-                + " " + tail;
-    }
-
-    private static LockingStatement of(WhereRecognizer r, ParametersHolder indexes, String dbType) {
-        ArrayList<List<Object>> used = new ArrayList<>(List.of(new ArrayList<>()));
-        String where = r.getWhereCondition(indexes, used);
-        String order = Objects.toString(r.getOrderByCondition(indexes, used), "");
-        String limit = Objects.toString(r.getLimitCondition(indexes, used), "");
-        List<Integer> parameters = used.get(0).stream().map(Integer.class::cast).toList();
-        return new LockingStatement(
-                r.getSQLType() != SQLType.SELECT_FOR_UPDATE,
-                r.getTableName(),
-                r.getTableName() + " " + Objects.toString(r.getTableAlias(), ""),
-                where,
-                order + " " + limit,
-                parameters,
-                equalities(where, dbType));
+    /** Returns the query for columns of the same rows, without locks. */
+    String query(List<String> columns) {
+        String condition = where.trim().isEmpty() ? "" : " WHERE " + where;
+        return "SELECT " + String.join(", ", columns) + " FROM " + table + " " + alias + condition + " " + tail;
     }
 
     /** Gives each parameter its index as its value, so that the result of parsing suits every execution. */
     private static ParametersHolder indexesOf(String sql) {
         Map<Integer, ArrayList<Object>> indexes = new HashMap<>();
         for (int i = countParameters(sql); i > 0; i--) {
-            indexes.put(i, new ArrayList<>(List.of(i)));
+            indexes.put(i, new ArrayList<>(Collections.singletonList(i)));
         }
         return () -> indexes;
     }
 
-    private static Map<String, Operand> equalities(String where, String dbType) {
-        String outermost = withoutGroups(withoutStrings(where));
-        if (where.contains("\\") || NO_CONJUNCTION.matcher(outermost).find()) {
-            return Map.of();
+    private static List<Map<String, Operand>> splitAlternatives(String where, String dbType) {
+        String condition = withoutStrings(where);
+        if (where.contains("\\")
+                || NO_CONJUNCTION.matcher(withoutGroups(condition)).find()) {
+            return Collections.emptyList();
+        }
+        List<Map<String, Operand>> alternatives = new ArrayList<>();
+        int position = 0;
+        for (String alternative : splitAtOr(condition)) {
+            alternatives.add(equalities(alternative.trim(), position, dbType));
+            position += countParameters(alternative);
+        }
+        return alternatives;
+    }
+
+    /** Splits a condition at each OR that is outside of parentheses. */
+    private static List<String> splitAtOr(String condition) {
+        List<String> parts = new ArrayList<>();
+        int depth = 0;
+        int start = 0;
+        for (Matcher token = OR_OR_PARENTHESIS.matcher(condition); token.find(); ) {
+            if (token.group().equals("(")) {
+                depth++;
+            } else if (token.group().equals(")")) {
+                depth--;
+            } else if (depth == 0) {
+                parts.add(condition.substring(start, token.start()));
+                start = token.end();
+            }
+        }
+        parts.add(condition.substring(start));
+        return parts;
+    }
+
+    /** Returns the equalities of a conjunction, whose first parameter is at a position of the whole condition. */
+    private static Map<String, Operand> equalities(String conjunction, int position, String dbType) {
+        boolean enclosed = withoutGroups(conjunction).matches("\\[\\?*]");
+        String outermost = withoutGroups(enclosed ? conjunction.substring(1, conjunction.length() - 1) : conjunction);
+        if (NO_CONJUNCTION.matcher(outermost).find() || splitAtOr(outermost).size() > 1) {
+            return Collections.emptyMap();
         }
         Map<String, Operand> equalities = new HashMap<>();
-        int seen = 0;
+        int seen = position;
         for (String term : AND.split(outermost, -1)) {
-            Matcher equality = EQUALITY.matcher(term.strip());
+            Matcher equality = EQUALITY.matcher(term.trim());
             if (equality.matches()) {
                 String column = ColumnUtils.delEscape(equality.group(1), dbType).toLowerCase(Locale.ROOT);
                 equalities.put(column, new Operand(equality.group(2), seen));
@@ -144,8 +201,19 @@ record LockingStatement(
 
     /** Leaves only the parameters of what is in parentheses. */
     private static String withoutGroups(String condition) {
-        String rest = GROUP.matcher(condition).replaceAll(g -> "[" + "?".repeat(countParameters(g.group())) + "]");
-        return rest.equals(condition) ? rest : withoutGroups(rest);
+        StringBuilder rest = new StringBuilder();
+        int depth = 0;
+        for (int i = 0; i < condition.length(); i++) {
+            char c = condition.charAt(i);
+            if (c == '(') {
+                rest.append(depth++ == 0 ? "[" : "");
+            } else if (c == ')') {
+                rest.append(--depth == 0 ? "]" : "");
+            } else if (depth == 0 || c == '?') {
+                rest.append(c);
+            }
+        }
+        return rest.toString();
     }
 
     private static int countParameters(String sql) {

@@ -1,124 +1,189 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.lock.Checkout.Handle;
+import io.github.qiaotx.spring.support.Proxies;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
-import java.lang.reflect.Proxy;
 import java.sql.Connection;
+import java.sql.ResultSet;
 import java.sql.SQLException;
-import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
-import java.util.TreeSet;
-import org.apache.seata.core.context.GlobalLockConfigHolder;
+import java.util.function.BooleanSupplier;
+import java.util.regex.Pattern;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
-import org.apache.seata.core.model.GlobalLockConfig;
-import org.apache.seata.rm.datasource.ConnectionProxy;
-import org.apache.seata.rm.datasource.StatementProxy;
-import org.apache.seata.sqlparser.ParametersHolder;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
-import org.springframework.aop.support.AopUtils;
 
-/** Reserves rows before Seata's connection runs a statement, and releases them when the local transaction ends. */
+/**
+ * The connection between Seata's proxy and the pool. It reserves the rows of each {@code SELECT … FOR UPDATE} before the
+ * database locks them, and releases them when the local transaction ends.
+ *
+ * <p>That covers {@code UPDATE} and {@code DELETE} too, because Seata begins them with such a query for the before image.
+ */
 final class QueueingConnection {
     private static final Logger LOG = LoggerFactory.getLogger(QueueingConnection.class);
+    private static final Pattern QUERY = Pattern.compile("\\s*SELECT\\b", Pattern.CASE_INSENSITIVE);
 
-    private final ConnectionProxy seata;
+    private final Checkout checkout;
     private final RowFinder finder;
-    private final Reservation reservation;
     private final ConnectionGate gate;
+    private final Reservation reservation;
+    private final Connection proxy = Proxies.create(Connection.class, this::onConnection);
 
-    private QueueingConnection(ConnectionProxy seata, RowFinder finder, Reservation reservation, ConnectionGate gate) {
-        this.seata = seata;
+    /** Whether the local transaction has run anything but plain queries. */
+    private boolean holdsLocks;
+
+    /** The statement that has just run and its values, if it was a locking query; or else null. */
+    private LockingStatement previous;
+
+    private List<Object> previousValues;
+
+    private QueueingConnection(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate) {
+        this.checkout = checkout;
         this.finder = finder;
-        this.reservation = reservation;
         this.gate = gate;
+        this.reservation = new Reservation(queue, finder.resource());
     }
 
-    static Connection wrap(ConnectionProxy seata, RowFinder finder, Reservation reservation, ConnectionGate gate) {
-        return proxy(Connection.class, new QueueingConnection(seata, finder, reservation, gate)::onConnection);
+    static Connection wrap(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate) {
+        return new QueueingConnection(checkout, queue, finder, gate).proxy;
     }
 
     private Object onConnection(Object self, Method method, Object[] arguments) throws Throwable {
         try {
-            Action<Object> call = () -> call(seata, method, arguments);
-            Object result = endsTransaction(method, arguments) ? reservation.endWith(call) : call.run();
-            return result instanceof StatementProxy<?> statement
-                    ? proxy(method.getReturnType(), (proxy, m, a) -> onStatement(statement, m, a))
-                    : result;
-        } finally {
-            if (method.getName().equals("close")) {
-                gate.leave(seata);
+            Object result = checkout.call(checkout.handle(), method, arguments);
+            if (!(result instanceof Handle)) {
+                return result;
             }
+            String sql = method.getName().equals("createStatement") ? null : (String) arguments[0];
+            return Proxies.create(method.getReturnType(), new StatementHandler((Handle) result, sql));
+        } finally {
+            afterCall(method.getName(), arguments);
         }
     }
 
-    private static boolean endsTransaction(Method method, Object[] arguments) {
-        return switch (method.getName()) {
-            case "commit", "close" -> true;
-            case "rollback" -> arguments == null;
-            case "setAutoCommit" -> (boolean) arguments[0];
-            default -> false;
-        };
+    /** Notices the end of the local transaction. It counts even if the call has failed. */
+    private void afterCall(String method, Object[] arguments) {
+        boolean rollback = method.equals("rollback") && arguments == null;
+        boolean otherEnd = method.equals("commit")
+                || method.equals("close")
+                || (method.equals("setAutoCommit") && (boolean) arguments[0]);
+        if (rollback) {
+            reservation.rolledBack();
+        } else if (otherEnd) {
+            reservation.end();
+        }
+        if (rollback || otherEnd || method.equals("setAutoCommit")) {
+            holdsLocks = false;
+            previous = null;
+        }
+        if (method.equals("close")) {
+            gate.leave(checkout.connection());
+        }
     }
 
-    private Object onStatement(StatementProxy<?> statement, Method method, Object[] arguments) throws Throwable {
-        Action<Object> call = () -> call(statement, method, arguments);
-        if (!method.getName().startsWith("execute") || RootContext.getBranchType() != BranchType.AT) {
-            return call.run();
+    private final class StatementHandler implements InvocationHandler {
+        private final Handle statement;
+
+        /** The text of a prepared statement, or null. */
+        private final String preparedSql;
+
+        private final Map<Integer, Object> parameters = new HashMap<>();
+
+        StatementHandler(Handle statement, String preparedSql) {
+            this.statement = statement;
+            this.preparedSql = preparedSql;
         }
-        boolean autocommit = seata.getAutoCommit();
+
+        @Override
+        public Object invoke(Object self, Method method, Object[] arguments) throws Throwable {
+            String name = method.getName();
+            if (name.equals("getConnection")) { // Seata reaches the connection this way
+                return proxy;
+            }
+            if (name.startsWith("execute")) {
+                String sql = arguments == null ? preparedSql : (String) arguments[0];
+                return execute(sql == null ? "" : sql, parameters, () -> checkout.call(statement, method, arguments));
+            }
+            if (name.startsWith("set") && arguments.length > 1 && arguments[0] instanceof Integer) {
+                parameters.put((Integer) arguments[0], name.equals("setNull") ? null : arguments[1]);
+            }
+            return checkout.call(statement, method, arguments);
+        }
+    }
+
+    private Object execute(String sql, Map<Integer, Object> parameters, Action<Object> statement) throws Throwable {
+        Optional<LockingStatement> locking =
+                RootContext.getBranchType() == BranchType.AT ? finder.parse(sql) : Optional.empty();
+        if (!locking.isPresent()) {
+            previous = null;
+            holdsLocks |= !QUERY.matcher(sql).lookingAt();
+            return statement.run();
+        }
         boolean first = reservation.isEmpty();
-        boolean writes = reserve(statement, arguments == null ? statement.getTargetSQL() : (String) arguments[0]);
-        if (autocommit) {
-            return reservation.endWith(call);
+        reserve(locking.get(), locking.get().values(parameters));
+        holdsLocks = true;
+        Object result = statement.run();
+        if (first && !reservation.isEmpty() && isEmpty(result)) {
+            reservation.release();
         }
-        try {
-            return call.run();
-        } finally {
-            if (first && writes && !seata.getContext().hasLockKey()) { // it has matched no row
-                reservation.release();
-            }
+        return result;
+    }
+
+    private void reserve(LockingStatement query, List<Object> values) throws Throwable {
+        // Seata follows the application's own locking query with one for the keys of the same rows.
+        if (previous != null && previous.hasSameCondition(query) && previousValues.equals(values)) {
+            previous = null;
+            return;
+        }
+        previous = query;
+        previousValues = values;
+        reservation.checkRepetition();
+        if (query.hasOwnWait() || !reservation.queues() || SeataPolling.failsFast()) {
+            return;
+        }
+        String xid = RootContext.getXID();
+        Set<String> rows = findRows(xid, query, values);
+        if (!rows.isEmpty() && reservation.add(xid, rows, holdsLocks, this::await)) {
+            gate.granted(xid, rows);
         }
     }
 
-    /** Returns whether the statement has queued in order to write. */
-    private boolean reserve(StatementProxy<?> statement, String sql) {
+    private Set<String> findRows(String xid, LockingStatement query, List<Object> values) {
         try {
-            List<LockingStatement> parts = finder.parse(sql, seata.getDbType());
-            if (parts.isEmpty() || !reservation.queues() || failsFast()) {
-                return false;
-            }
-            String xid = RootContext.getXID();
-            Map<Integer, ArrayList<Object>> values =
-                    statement instanceof ParametersHolder prepared ? prepared.getParameters() : Map.of();
-            Set<String> rows = new TreeSet<>();
-            parts.forEach(part -> rows.addAll(finder.find(seata, xid, part, part.batch(values))));
-            boolean holdsLocks = !seata.getAutoCommit() && seata.getContext().inGlobalTransaction();
-            reservation.add(xid, seata.getDataSourceProxy().getResourceId(), rows, holdsLocks);
-            return parts.get(0).writes();
-        } catch (SQLException | RuntimeException e) { // if something is wrong with the statement, Seata says so
-            LOG.debug("A statement runs without queueing: {}", sql, e);
+            return finder.find(checkout.connection(), xid, query, values);
+        } catch (RuntimeException e) { // if something is wrong with the statement, the database says so
+            LOG.debug("A statement on table {} runs without queueing", query.table(), e);
             reservation.giveUp(); // each further statement could lose as much time
+            return Collections.emptySet();
+        }
+    }
+
+    /** Waits with the connection, unless many do that already and this one can be given back. */
+    private WaitResult await(Set<String> rows, BooleanSupplier reserve, Runnable cancel) throws Throwable {
+        String xid = RootContext.getXID();
+        Optional<WaitResult> result = gate.awaitRows(xid, rows, reserve, cancel, !checkout.isPinned());
+        if (result.isPresent()) {
+            return result.get();
+        }
+        gate.leave(checkout.connection());
+        boolean granted = checkout.withoutConnection(reserve::getAsBoolean);
+        gate.reenter(xid, checkout.connection());
+        return WaitResult.of(granted);
+    }
+
+    /** Returns whether a query is known to have matched no row. */
+    private static boolean isEmpty(Object result) {
+        try {
+            return result instanceof ResultSet && !((ResultSet) result).isBeforeFirst();
+        } catch (SQLException unsupported) {
             return false;
         }
-    }
-
-    /** Returns whether an annotation has {@code lockRetryTimes = 0}. */
-    private static boolean failsFast() {
-        GlobalLockConfig config = GlobalLockConfigHolder.getCurrentGlobalLockConfig();
-        return config != null && config.getLockRetryTimes() == 0;
-    }
-
-    private static Object call(Object target, Method method, Object[] arguments) throws Throwable {
-        return AopUtils.invokeJoinpointUsingReflection(target, method, arguments);
-    }
-
-    private static <T> T proxy(Class<T> type, InvocationHandler handler) {
-        InvocationHandler withIdentity = (proxy, method, arguments) ->
-                AopUtils.isEqualsMethod(method) ? proxy == arguments[0] : handler.invoke(proxy, method, arguments);
-        return type.cast(Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, withIdentity));
     }
 }

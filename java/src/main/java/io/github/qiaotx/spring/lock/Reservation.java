@@ -1,25 +1,84 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.call.Delays;
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.lock.LockQueue.Holder;
 import io.github.qiaotx.spring.seata.RequestKeys;
-import java.time.Duration;
+import java.util.Collections;
 import java.util.HashSet;
+import java.util.Optional;
 import java.util.Set;
+import java.util.WeakHashMap;
+import java.util.concurrent.TimeUnit;
+import java.util.function.BooleanSupplier;
+import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
+import org.apache.seata.rm.datasource.exec.LockConflictException;
+import org.apache.seata.rm.datasource.exec.LockWaitTimeoutException;
 
-/** The rows for which a connection's local transaction has its turn. */
+/**
+ * The place of one connection's local transaction in the queue: the rows that it has been granted, and the time that it
+ * has spent waiting. Only the thread that uses the connection calls it.
+ *
+ * <p>A wait that fails is no error, because the statement may not match the rows. The statement then runs, and Seata
+ * polls for the locks as usual. But the time in the queue counts as polling, so that the two do not add up.
+ */
 final class Reservation {
-    /** The default of the Go SDK's LockWait. Callers that waited longer would make those of Go fail. */
-    static final Duration WAIT = Duration.ofSeconds(3);
+    /** A refusal that comes sooner than this, as for a deadlock, does not shorten Seata's polling. */
+    private static final long INSTANT_MILLIS = 20;
+
+    /** The reservations by which the current thread has asked for rows. Seata does not say which connection registers. */
+    private static final ThreadLocal<Set<Reservation>> OF_THREAD =
+            ThreadLocal.withInitial(() -> Collections.newSetFromMap(new WeakHashMap<>()));
+
+    /** Runs a wait on behalf of a connection, and decides what happens to that connection meanwhile. */
+    interface Waiter {
+        /**
+         * @param reserve blocks, and returns whether the rows are granted
+         * @param cancel makes {@code reserve} return early. Any thread may call it.
+         */
+        WaitResult await(Set<String> rows, BooleanSupplier reserve, Runnable cancel) throws Throwable;
+    }
 
     private final LockQueue queue;
-    private final ConnectionGate gate;
+    private final String resource;
+    private final Set<String> requested = new HashSet<>();
     private final Set<String> granted = new HashSet<>();
+    private String xid;
+
+    /** The name under which the coordinator knows the reservation, or null if it has none. */
     private Holder holder;
+
+    /** Whether a registration with the holder's name as its request key may have been stored. */
+    private boolean requestKeyTaken;
+
+    /** Whether the rest of the local transaction runs without queueing. */
     private boolean gaveUp;
 
-    Reservation(LockQueue queue, ConnectionGate gate) {
+    private long waitedMillis;
+
+    /** The value of {@link System#nanoTime} at which Seata has to stop polling, or null if it may poll as usual. */
+    private Long pollingEnd;
+
+    /** Whether Seata has met a lock conflict, and is about to run the statement again. */
+    private boolean repeating;
+
+    Reservation(LockQueue queue, String resource) {
         this.queue = queue;
-        this.gate = gate;
+        this.resource = resource;
+    }
+
+    /** Returns the current thread's reservation that has asked for one of the rows of a registration or a lock query. */
+    static Optional<Reservation> of(BranchRegisterRequest request) {
+        return OF_THREAD.get().stream()
+                .filter(reservation -> reservation.concerns(request))
+                .findAny();
+    }
+
+    private boolean concerns(BranchRegisterRequest request) {
+        return !requested.isEmpty()
+                && xid.equals(request.getXid())
+                && resource.equals(request.getResourceId())
+                && !Collections.disjoint(requested, LockKeys.split(request.getLockKey()));
     }
 
     boolean queues() {
@@ -31,23 +90,104 @@ final class Reservation {
     }
 
     /**
-     * Waits for rows. A refusal is no error, since the statement may not match them. It gives up the earlier rows, so
-     * that the others of a deadlock go on, and the database or the registration picks the victim.
+     * Waits for rows, and returns whether they are granted. After a refusal the earlier rows are released too, so that
+     * the others of a deadlock go on, and the database or the registration picks the victim.
+     *
+     * @param holdsLocks whether the local transaction has locks in the database
      */
-    void add(String xid, String resource, Set<String> rows, boolean holdsLocks) {
+    boolean add(String xid, Set<String> rows, boolean holdsLocks, Waiter waiter) throws Throwable {
         if (granted.containsAll(rows)) {
-            return;
+            return true;
         }
         if (holder == null) {
-            holder = new Holder(xid, resource, RequestKeys.next());
+            this.xid = xid;
+            holder = new Holder(xid, resource, RequestKeys.next(xid));
+            OF_THREAD.get().add(this);
         }
-        // The first try keeps the gate open while nobody contends.
-        if (queue.reserve(holder, rows, Duration.ZERO, holdsLocks) || await(rows, holdsLocks)) {
+        requested.addAll(rows);
+        // The first try does not wait, so that the pool is left alone while nobody contends.
+        if (queue.reserve(holder, rows, 0, holdsLocks) || await(rows, holdsLocks, waiter)) {
             granted.addAll(rows);
-            gate.granted(xid, rows);
-        } else {
-            giveUp();
+            return true;
         }
+        giveUp();
+        return false;
+    }
+
+    private boolean await(Set<String> rows, boolean holdsLocks, Waiter waiter) throws Throwable {
+        Caller caller = Delays.callerOf(xid);
+        long polling = Math.max(SeataPolling.millis() - waitedMillis, 0);
+        long limit = Math.min(caller.allowedWait(polling), queue.maxWait());
+        Holder waiting = holder;
+
+        long start = System.nanoTime();
+        WaitResult result = limit == 0
+                ? WaitResult.CUT_SHORT
+                : waiter.await(rows, () -> queue.await(waiting, rows, limit, holdsLocks), () -> queue.release(waiting));
+        long elapsed = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
+
+        waitedMillis += elapsed;
+        if (limit > polling && elapsed > polling) {
+            Delays.record(xid);
+        }
+        if (result == WaitResult.CUT_SHORT) {
+            limitPolling(0);
+        } else if (result == WaitResult.REFUSED && elapsed >= INSTANT_MILLIS) {
+            limitPolling(limit < queue.maxWait() && elapsed >= limit ? 0 : polling - elapsed);
+        }
+        return result == WaitResult.GRANTED;
+    }
+
+    private void limitPolling(long millis) {
+        pollingEnd = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(millis);
+    }
+
+    /** Returns whether Seata has to stop polling, because the queue has used up its time. */
+    boolean isOutOfTime() {
+        return pollingEnd != null && System.nanoTime() - pollingEnd >= 0;
+    }
+
+    /** Records a lock conflict after which Seata runs the statement again. The repetitions do not queue. */
+    void conflictRepeatsStatement() {
+        repeating = true;
+        gaveUp = true;
+    }
+
+    /** Precedes a locking query. It ends Seata's repetitions, if they are out of time, with Seata's own exception. */
+    void checkRepetition() throws LockWaitTimeoutException {
+        boolean stop = repeating && isOutOfTime();
+        repeating = false;
+        if (stop) {
+            throw new LockWaitTimeoutException(
+                    "Global lock wait timeout",
+                    new LockConflictException("get global lock fail, xid:" + xid + ", lockKeys:"
+                            + String.join(";", requested) + ", after " + waitedMillis + " ms in Qiao's lock queue"));
+        }
+    }
+
+    /**
+     * Returns the holder's name as the request key of a branch, so that the registration ends the reservation. The key
+     * is given out only once: the coordinator would answer a second branch with the id of the first, and lock nothing.
+     */
+    Optional<String> takeRequestKey() {
+        if (holder == null || requestKeyTaken) {
+            return Optional.empty();
+        }
+        requestKeyTaken = true;
+        return Optional.of(holder.name);
+    }
+
+    /** Records that the registration has met a lock conflict, and so has stored nothing. */
+    void returnRequestKey() {
+        requestKeyTaken = false;
+    }
+
+    /** Records that the registration has succeeded. It has ended the reservation if it had the holder's name. */
+    void registered() {
+        if (requestKeyTaken) {
+            holder = null;
+        }
+        release();
     }
 
     /** Releases all rows, and lets the rest of the local transaction run without queueing. */
@@ -56,30 +196,32 @@ final class Reservation {
         gaveUp = true;
     }
 
-    private boolean await(Set<String> rows, boolean holdsLocks) {
-        return gate.whileWaiting(holder.xid(), rows, () -> queue.reserve(holder, rows, WAIT, holdsLocks))
-                .orElse(false);
-    }
-
     void release() {
         if (holder != null) {
             queue.release(holder);
         }
-        reset();
+        holder = null;
+        requestKeyTaken = false;
+        granted.clear();
     }
 
-    /** Runs a call that ends the local transaction, whatever its outcome. */
-    Object endWith(Action<Object> ending) throws Throwable {
-        try {
-            return holder == null ? ending.run() : queue.finish(holder, ending);
-        } finally {
-            reset();
+    /** Follows a rollback, which may be Seata's between two runs of one autocommit statement. */
+    void rolledBack() {
+        if (repeating) {
+            release();
+        } else {
+            end();
         }
     }
 
-    private void reset() {
-        holder = null;
-        granted.clear();
+    /** Follows the end of the local transaction. */
+    void end() {
+        release();
+        requested.clear();
         gaveUp = false;
+        waitedMillis = 0;
+        pollingEnd = null;
+        repeating = false;
+        OF_THREAD.get().remove(this);
     }
 }

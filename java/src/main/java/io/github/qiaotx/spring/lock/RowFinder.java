@@ -1,12 +1,15 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.lock.LockingStatement.Operand;
+import io.github.qiaotx.spring.support.Background;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
-import java.sql.Types;
+import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
+import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.StringJoiner;
@@ -16,61 +19,61 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import org.apache.seata.rm.datasource.ConnectionProxy;
-import org.apache.seata.rm.datasource.DataSourceProxy;
-import org.apache.seata.rm.datasource.sql.struct.TableMetaCacheFactory;
-import org.apache.seata.rm.datasource.sql.struct.TableRecords;
+import javax.sql.DataSource;
 import org.apache.seata.sqlparser.struct.Null;
-import org.apache.seata.sqlparser.struct.TableMeta;
 import org.springframework.util.ConcurrentLruCache;
 
 /** Works out the rows that a statement of one data source is about to lock. */
 final class RowFinder {
-    private static final Set<Integer> INTEGERS = Set.of(Types.TINYINT, Types.SMALLINT, Types.INTEGER, Types.BIGINT);
     /** A statement with more rows would stand in too many lines to ever have its turn. */
     private static final int MAX_ROWS = 1000;
 
     private static final int LOOKUP_SECONDS = 1;
 
-    private record Text(String sql, String dbType) {}
-
-    private final ConcurrentLruCache<Text, List<LockingStatement>> parsed =
-            new ConcurrentLruCache<>(512, text -> LockingStatement.parse(text.sql(), text.dbType()));
+    private final DataSource pool;
+    private final String dbType;
+    private final String resource;
     private final ConnectionGate gate;
+    private final ConcurrentLruCache<String, Optional<LockingStatement>> parsed;
 
-    RowFinder(ConnectionGate gate) {
+    RowFinder(DataSource pool, String dbType, String resource, ConnectionGate gate) {
+        this.pool = pool;
+        this.dbType = dbType;
+        this.resource = resource;
         this.gate = gate;
+        this.parsed = new ConcurrentLruCache<>(512, sql -> LockingStatement.parse(sql, dbType));
     }
 
-    List<LockingStatement> parse(String sql, String dbType) {
-        return LockingStatement.mayLock(sql) ? parsed.get(new Text(sql, dbType)) : List.of();
+    /** Returns the data source's resource id. */
+    String resource() {
+        return resource;
+    }
+
+    Optional<LockingStatement> parse(String sql) {
+        return LockingStatement.mayLock(sql) ? parsed.get(sql) : Optional.empty();
     }
 
     /** Returns the rows, or none if they are unknown. */
-    Set<String> find(ConnectionProxy connection, String xid, LockingStatement statement, List<List<Object>> batch) {
-        DataSourceProxy source = connection.getDataSourceProxy();
-        TableMeta table = TableMetaCacheFactory.getTableMetaCache(source.getDbType())
-                .getTableMeta(connection.getTargetConnection(), statement.table(), source.getResourceId());
-        Set<String> rows = named(table, statement, batch);
+    Set<String> find(Connection connection, String xid, LockingStatement statement, List<Object> values) {
+        Table table = Table.of(connection, statement.table(), dbType, resource);
+        Set<String> rows = named(table, statement, values);
         if (rows.isEmpty() && statement.isRepeatable()) {
-            rows = gate.whileWaiting(xid, Set.of(), () -> briefly(() -> lookUp(source, table, statement, batch)))
+            rows = gate.awaitLookup(xid, () -> briefly(() -> lookUp(table, statement, values)))
                     .orElse(rows);
         }
-        return rows.size() <= MAX_ROWS ? rows : Set.of();
+        return rows.size() <= MAX_ROWS ? rows : Collections.emptySet();
     }
 
     /** Takes integer keys from the condition. The database may spell other types differently, as by a collation. */
-    static Set<String> named(TableMeta table, LockingStatement statement, List<List<Object>> batch) {
+    static Set<String> named(Table table, LockingStatement statement, List<Object> values) {
         Set<String> rows = new TreeSet<>();
-        for (List<Object> values : batch) {
-            StringJoiner row = new StringJoiner("_", table.getTableName() + ":", "");
-            for (String column : table.getPrimaryKeyOnlyName()) {
-                Optional<String> value = Optional.ofNullable(
-                                statement.equalities().get(column.toLowerCase(Locale.ROOT)))
+        for (Map<String, Operand> equalities : statement.alternatives()) {
+            StringJoiner row = new StringJoiner("_", table.name() + ":", "");
+            for (String column : table.primaryKey()) {
+                Optional<String> value = Optional.ofNullable(equalities.get(column.toLowerCase(Locale.ROOT)))
                         .flatMap(operand -> operand.integer(values));
-                if (value.isEmpty()
-                        || !INTEGERS.contains(table.getColumnMeta(column).getDataType())) {
-                    return Set.of();
+                if (!value.isPresent() || !table.isInteger(column)) {
+                    return Collections.emptySet();
                 }
                 row.add(value.get());
             }
@@ -83,19 +86,16 @@ final class RowFinder {
      * Reads the keys on a side connection. On the statement's own, the query could begin the snapshot of REPEATABLE
      * READ before the wait, and its failure would abort a transaction of PostgreSQL.
      */
-    private static Set<String> lookUp(
-            DataSourceProxy source, TableMeta table, LockingStatement statement, List<List<Object>> batch)
-            throws SQLException {
-        String sql = statement.query(table.getEscapePkNameList(source.getDbType()), batch.size());
-        List<Object> values = batch.stream().flatMap(List::stream).toList();
-        try (Connection side = source.getPlainConnection();
+    private Set<String> lookUp(Table table, LockingStatement statement, List<Object> values) throws SQLException {
+        String sql = statement.query(table.escapedPrimaryKey(dbType));
+        try (Connection side = pool.getConnection();
                 PreparedStatement query = side.prepareStatement(sql)) {
             for (int i = 0; i < values.size(); i++) {
                 query.setObject(i + 1, values.get(i) instanceof Null ? null : values.get(i));
             }
             query.setQueryTimeout(LOOKUP_SECONDS);
             try (ResultSet keys = query.executeQuery()) {
-                return LockKeys.of(TableRecords.buildRecords(table, keys));
+                return table.lockKeys(keys);
             }
         }
     }
@@ -107,7 +107,7 @@ final class RowFinder {
             return rows.get(LOOKUP_SECONDS, TimeUnit.SECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
-            return Set.of();
+            return Collections.emptySet();
         } catch (ExecutionException | TimeoutException e) {
             throw new IllegalStateException("the rows could not be looked up", e);
         } finally {

@@ -1,5 +1,8 @@
 /**
- * Has statements queue for their rows at the coordinator before the database locks them. The queue only orders writers.
- * Safety rests on the branch's registration, which Seata makes as always.
+ * Makes statements queue for their rows at the coordinator before the database locks them. The queue only orders
+ * writers. Safety rests on the branch's registration, which Seata makes as always.
+ *
+ * <p>{@code DataSources} finds Seata's proxies and puts a {@code QueueingConnection} between each proxy and its pool.
+ * Start reading there.
  */
 package io.github.qiaotx.spring.lock;

@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring.receipt;
 
+import io.github.qiaotx.spring.support.Texts;
 import java.util.Collection;
 import java.util.Optional;
 
@@ -9,8 +10,10 @@ public final class OutgoingCall {
     private final String name;
     private final String path;
     private final String header;
+    private volatile boolean acceptsErrors;
+    private volatile Runnable onDelay = () -> {};
 
-    /** What the call adds to its scope's receipt, or null until it has ended. */
+    /** The call's part of its scope's receipt, or null until it has ended. */
     private volatile Receipt outcome;
 
     OutgoingCall(Call served, String name, String path, String header) {
@@ -29,24 +32,61 @@ public final class OutgoingCall {
         return header;
     }
 
-    /** Records a success, given the reply's values of {@link Receipt#HEADER}. The last of this transaction counts. */
-    public void succeeded(Collection<String> values) {
-        Receipt receipt = new Receipt(served.transaction());
-        receipt.addUnverified(path);
-        for (String text : String.join(",", values).split(",", -1)) { // a proxy may have joined several
-            Optional<Receipt> parsed = Receipt.parse(served.transaction(), text);
-            if (parsed.isPresent()) {
-                receipt = parsed.get();
-            } else if (text.strip().equals(served.transaction() + " failed")) {
-                receipt = new Receipt(served.transaction());
-            }
-        }
-        outcome = receipt;
+    /** Declares that the application handles the call's errors, so that they do not affect the commit. */
+    public void acceptErrors() {
+        acceptsErrors = true;
     }
 
-    /** Records a failure, also after a success whose body then breaks. */
+    /** Sets the action for a reply which says that the lock queue has delayed the called service. */
+    public void onDelay(Runnable action) {
+        onDelay = action;
+    }
+
+    /** Records a successful reply, given its values of {@link Receipt#HEADER}. */
+    public void succeeded(Collection<String> values) {
+        outcome = read(values).orElseGet(() -> {
+            Receipt unverified = new Receipt(served.transaction());
+            unverified.addUnverified(path);
+            return unverified;
+        });
+    }
+
+    /** Records a reply with an exception or an error status. Its work counts only if errors are accepted. */
+    public void answeredWithError(Collection<String> values) {
+        outcome = read(values).filter(receipt -> acceptsErrors).orElseGet(() -> new Receipt(served.transaction()));
+    }
+
+    /** Records that the reply is lost, or that its body has broken off. */
     public void failed() {
         outcome = new Receipt(served.transaction());
+    }
+
+    /** Returns the last receipt of this transaction, with its notes. Commas separate both receipts and notes. */
+    private Optional<Receipt> read(Collection<String> values) {
+        Receipt receipt = null;
+        for (String text : String.join(",", values).split(",", -1)) {
+            String[] words = text.trim().split(" ", -1);
+            if (!words[0].equals(served.transaction())) {
+                continue;
+            }
+            switch (words.length > 1 ? words[1] : "") {
+                case "failed":
+                    receipt = new Receipt(served.transaction());
+                    break;
+                case Receipt.WAITED:
+                    onDelay.run();
+                    break;
+                case Receipt.THREW:
+                    if (receipt != null && words.length > 2 && !acceptsErrors) {
+                        String call = words.length > 3 ? Texts.unescape(words[3]) : name;
+                        receipt.addHiddenError(new HiddenError(Texts.unescape(words[2]), call));
+                    }
+                    break;
+                default:
+                    receipt = Receipt.parse(served.transaction(), text).orElse(receipt);
+            }
+        }
+        return Optional.ofNullable(receipt);
     }
 
     String name() {

@@ -11,10 +11,16 @@ public final class Receipt {
     public static final String HEADER = "Qiao-Receipt";
 
     /** The bytes that a receipt may take in a reply, whose headers proxies limit. */
-    public static final int REPLY_ROOM = 1000;
+    static final int REPLY_ROOM = 1000;
 
     /** The bytes that it may take in a commit request. */
     public static final int COMMIT_ROOM = 16000;
+
+    /** The word of the note about a {@link HiddenError}. Notes follow the receipt in a reply's header. */
+    static final String THREW = "threw";
+
+    /** The word of the note that the lock queue has delayed the reply. */
+    static final String WAITED = "waited";
 
     private static final int RADIX = 36;
 
@@ -23,6 +29,8 @@ public final class Receipt {
     private final Map<Long, Long> branchesByScope = new LinkedHashMap<>();
     private long foldedCount;
     private long foldedSum;
+    private HiddenError hiddenError;
+    private boolean delayed;
 
     Receipt(String transaction) {
         this.transaction = transaction;
@@ -30,7 +38,7 @@ public final class Receipt {
 
     /** Decodes a text. It is empty if that is malformed, or of another transaction. */
     static Optional<Receipt> parse(String transaction, String text) {
-        String[] words = text.strip().split(" +", -1);
+        String[] words = text.trim().split(" +", -1);
         if (!words[0].equals(transaction) || text.length() > 2 * COMMIT_ROOM) {
             return Optional.empty();
         }
@@ -72,12 +80,41 @@ public final class Receipt {
         unverified.addAll(other.unverified);
         foldedCount += other.foldedCount;
         foldedSum += other.foldedSum;
+        addHiddenError(other.hiddenError);
+    }
+
+    /** Keeps the first hidden error. The argument may be null. */
+    void addHiddenError(HiddenError error) {
+        if (hiddenError == null) {
+            hiddenError = error;
+        }
+    }
+
+    /** Returns the first hidden error of the calls that count, unless the application has accepted it. */
+    public Optional<HiddenError> hiddenError() {
+        return Optional.ofNullable(hiddenError);
+    }
+
+    void setDelayed(boolean delayed) {
+        this.delayed = delayed;
     }
 
     boolean provesNoWork() {
         return unverified.isEmpty()
                 && foldedCount == 0
                 && branchesByScope.values().stream().allMatch(branches -> branches == 0);
+    }
+
+    /** Returns the value of {@link #HEADER}, for example {@code 42 zz:1, 42 threw SoldOutException}. */
+    public String encodeReply() {
+        StringBuilder text = new StringBuilder(encode(REPLY_ROOM));
+        if (hiddenError != null) {
+            text.append(", ").append(String.join(" ", transaction, THREW, hiddenError.encode()));
+        }
+        if (delayed) {
+            text.append(", ").append(String.join(" ", transaction, WAITED));
+        }
+        return text.toString();
     }
 
     /** Encodes the receipt. Scopes beyond the room are folded, and paths left out, which can hide no mismatch. */

@@ -1,16 +1,18 @@
 package io.github.qiaotx.spring.receipt;
 
 import static io.github.qiaotx.spring.receipt.Receipt.base36;
-import static java.nio.charset.StandardCharsets.UTF_8;
 
-import java.net.URLEncoder;
+import io.github.qiaotx.spring.caller.Caller;
+import io.github.qiaotx.spring.support.Texts;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.Collectors;
 
 /**
  * One execution of code in a global transaction: the initiator's method, or one run of a handler. It marks the branches
@@ -26,6 +28,7 @@ public final class Scope {
     private final Call served;
     private final boolean initiator;
     private final long id;
+    private final Caller caller;
     private final Set<String> confirmedKeys = new HashSet<>();
     private final List<OutgoingCall> calls = new ArrayList<>();
 
@@ -38,19 +41,27 @@ public final class Scope {
     private boolean marked;
     private boolean replyHasBegun;
 
-    Scope(Call served, boolean initiator, long id) {
+    /** Whether the scope has registered a branch or made a call. */
+    private boolean started;
+
+    /** Whether the lock queue has delayed the scope, or a service that it has called. */
+    private boolean delayed;
+
+    Scope(Call served, boolean initiator, long id, Caller caller) {
         this.served = served;
         this.initiator = initiator;
         this.id = id;
+        this.caller = caller;
         this.prefix = served.path();
     }
 
-    public static Scope ofInitiator(String xid, boolean checked) {
-        return new Scope(new Call(xid, Map.of("checked", checked ? "1" : "0")), true, newId());
+    public static Scope ofInitiator(String xid, boolean checked, Caller caller) {
+        return new Scope(
+                new Call(xid, Collections.singletonMap("checked", checked ? "1" : "0")), true, newId(), caller);
     }
 
-    public static Scope ofHandler(Call call) {
-        return new Scope(call, false, newId());
+    public static Scope ofHandler(Call call, Caller caller) {
+        return new Scope(call, false, newId(), caller);
     }
 
     private static long newId() {
@@ -59,6 +70,33 @@ public final class Scope {
 
     public String xid() {
         return served.xid();
+    }
+
+    /** Returns the caller of the request in which the scope runs. */
+    public Caller caller() {
+        return caller;
+    }
+
+    /** Returns whether the coordinator refuses the commit if the scope's caller repeats its request and both write. */
+    public boolean repetitionIsRefused() {
+        return !initiator && served.checked(); // a repeated initiator begins another transaction
+    }
+
+    /** Records that the coordinator has accepted a branch of this scope. */
+    public synchronized void markStarted() {
+        started = true;
+    }
+
+    /**
+     * Returns whether the scope must not write, because its caller has given up before it has done anything. A scope
+     * that has started may finish: an idempotent service answers the repeated call from the work of the first.
+     */
+    public synchronized boolean isAbandoned() {
+        return !initiator && !started && caller.hasGivenUp();
+    }
+
+    public synchronized void markDelayed() {
+        delayed = true;
     }
 
     boolean isInitiator() {
@@ -89,14 +127,17 @@ public final class Scope {
 
     /** Begins a call to another service. */
     public synchronized OutgoingCall call(String name) {
+        started = true;
+        long timeToQueue = caller.timeToQueue();
+        String wait = timeToQueue < Caller.NEVER ? ";wait=" + timeToQueue : "";
         if (!takesReceipts()) {
-            return new OutgoingCall(served, name, "", served.child(""));
+            return new OutgoingCall(served, name, "", served.child("") + wait);
         }
         long number = calls.size() + 1 + (initiator ? 0 : Long.remainderUnsigned(id, FIRST_NUMBERS));
         String path = extend(prefix, base36(number));
         // A header that is sent on unchanged counts as forwarded by a proxy.
         String from = path.equals(served.path()) ? ";from=" + base36(id) : "";
-        OutgoingCall call = new OutgoingCall(served, name, path, served.child(path) + from);
+        OutgoingCall call = new OutgoingCall(served, name, path, served.child(path) + from + wait);
         calls.add(call);
         return call;
     }
@@ -106,13 +147,22 @@ public final class Scope {
         return longer.length() <= Call.MAX_PATH ? longer : path;
     }
 
-    public Receipt emptyReceipt() {
-        return new Receipt(served.transaction());
+    /** Returns the receipt of a handler that has thrown. It accounts for no work, and names the exception. */
+    public synchronized Receipt receiptOfFailure(String exception) {
+        Receipt receipt = emptyReceipt();
+        receipt.addHiddenError(new HiddenError(exception, ""));
+        return receipt;
+    }
+
+    private Receipt emptyReceipt() {
+        Receipt receipt = new Receipt(served.transaction());
+        receipt.setDelayed(delayed);
+        return receipt;
     }
 
     /** Returns the receipt of a scope that has done its work. */
     public synchronized Receipt receipt() {
-        Receipt receipt = new Receipt(served.transaction());
+        Receipt receipt = emptyReceipt();
         if (marked) {
             receipt.addScope(id, confirmedKeys.size());
         }
@@ -133,7 +183,7 @@ public final class Scope {
             excused.add(prefix);
             calls.stream().filter(OutgoingCall::unanswered).forEach(call -> excused.add(call.path()));
         }
-        Receipt receipt = new Receipt(served.transaction());
+        Receipt receipt = emptyReceipt();
         excused.forEach(receipt::addUnverified);
         receipt.addScope(id, confirmedKeys.size());
         receipt.addAll(receipt());
@@ -150,12 +200,12 @@ public final class Scope {
      */
     public synchronized Map<String, String> revocations(boolean failed) {
         if (failed && replyHasBegun) {
-            return Map.of(base36(id) + ":" + served.path(), "0");
+            return Collections.singletonMap(base36(id) + ":" + served.path(), "0");
         }
         Map<String, String> claims = new LinkedHashMap<>();
         for (String path : excused) {
             List<OutgoingCall> below =
-                    calls.stream().filter(call -> call.path().startsWith(path)).toList();
+                    calls.stream().filter(call -> call.path().startsWith(path)).collect(Collectors.toList());
             if (served.checked() && !below.isEmpty() && !path.equals(served.path())) {
                 Receipt except = new Receipt(served.transaction());
                 below.forEach(call -> call.addTo(except));
@@ -169,13 +219,12 @@ public final class Scope {
     public synchronized String callNames() {
         StringBuilder text = new StringBuilder();
         for (OutgoingCall call : calls) {
-            String name = call.name();
-            String word = URLEncoder.encode(name.substring(0, Math.min(name.length(), MAX_CALL_NAME)), UTF_8);
+            String word = Texts.escape(Texts.truncate(call.name(), MAX_CALL_NAME));
             if (text.length() + word.length() >= MAX_CALL_NAMES) {
                 break;
             }
             text.append(word).append(' ');
         }
-        return text.toString().strip();
+        return text.toString().trim();
     }
 }

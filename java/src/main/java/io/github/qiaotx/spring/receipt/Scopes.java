@@ -1,9 +1,12 @@
 package io.github.qiaotx.spring.receipt;
 
+import io.github.qiaotx.spring.support.Binding;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 
 /** Finds the scope to which the current thread's work belongs. */
@@ -11,33 +14,25 @@ public final class Scopes {
     private static final ThreadLocal<Scope> BOUND = new ThreadLocal<>();
     private static final Map<String, List<Scope>> OPEN = new ConcurrentHashMap<>();
 
-    /** Undoes {@link #bind}. */
-    public interface Binding extends AutoCloseable {
-        @Override
-        void close();
-    }
-
     private Scopes() {}
 
     public static void open(Scope scope) {
         OPEN.merge(
                 scope.xid(),
-                List.of(scope),
-                (some, more) -> Stream.concat(some.stream(), more.stream()).toList());
+                Collections.singletonList(scope),
+                (some, more) -> Stream.concat(some.stream(), more.stream()).collect(Collectors.toList()));
     }
 
     public static void close(Scope scope) {
         OPEN.computeIfPresent(scope.xid(), (xid, scopes) -> {
-            List<Scope> others = scopes.stream().filter(other -> other != scope).toList();
+            List<Scope> others = scopes.stream().filter(other -> other != scope).collect(Collectors.toList());
             return others.isEmpty() ? null : others;
         });
     }
 
     /** Declares that the current thread runs a handler. */
     public static Binding bind(Scope scope) {
-        Scope outer = BOUND.get();
-        BOUND.set(scope);
-        return () -> BOUND.set(outer);
+        return Binding.of(BOUND, scope);
     }
 
     /** Returns the scope of the handler that the current thread runs in a transaction. */
@@ -50,10 +45,15 @@ public final class Scopes {
      * work for the initiator or, if that is elsewhere, for the transaction's only running handler.
      */
     public static Optional<Scope> current(String xid) {
+        Optional<Scope> bound = bound(xid);
+        if (bound.isPresent()) {
+            return bound;
+        }
         List<Scope> scopes = all(xid);
-        return bound(xid)
-                .or(() -> scopes.stream().filter(Scope::isInitiator).findAny())
-                .or(() -> scopes.size() == 1 ? Optional.of(scopes.get(0)) : Optional.empty());
+        if (scopes.size() == 1) {
+            return Optional.of(scopes.get(0));
+        }
+        return scopes.stream().filter(Scope::isInitiator).findAny();
     }
 
     /** Returns the end of the request key for a branch of the current thread. It is empty if the scope is in doubt. */
@@ -64,6 +64,6 @@ public final class Scopes {
     }
 
     public static List<Scope> all(String xid) {
-        return OPEN.getOrDefault(xid, List.of());
+        return OPEN.getOrDefault(xid, Collections.emptyList());
     }
 }

@@ -2,14 +2,12 @@ package io.github.qiaotx.spring.seata;
 
 import io.netty.channel.Channel;
 import java.util.Arrays;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.seata.core.rpc.netty.ChannelUtil;
-import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
-import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -27,7 +25,15 @@ public final class Coordinator {
     private static volatile boolean enabled;
     private static volatile boolean inUse;
 
-    private record Node(String address, Set<String> capabilities) {
+    private static final class Node {
+        final String address;
+        final List<String> capabilities;
+
+        Node(String address, List<String> capabilities) {
+            this.address = address;
+            this.capabilities = capabilities;
+        }
+
         boolean supports(String capability) {
             return capabilities.contains(REQUIRED) && capabilities.contains(capability);
         }
@@ -40,7 +46,7 @@ public final class Coordinator {
         enabled = true;
     }
 
-    static boolean enabled() {
+    public static boolean enabled() {
         return enabled;
     }
 
@@ -49,20 +55,30 @@ public final class Coordinator {
         return inUse;
     }
 
+    /** Returns the address of a connected node. */
+    public static Optional<String> address() {
+        return NODES.values().stream().map(node -> node.address).findAny();
+    }
+
+    /** Returns whether there is a connection now, and every connected node knows the starter. */
+    public static boolean isConnected() {
+        return !NODES.isEmpty() && supports(REQUIRED);
+    }
+
     /** Returns whether extensions can be sent, and every connected node has the capability. */
     public static boolean supports(String capability) {
-        return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && !mergesRequests();
+        return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && !RequestMerging.isOn();
     }
 
     /** Returns what keeps extensions from reaching the coordinator, as far as that is known. */
     public static Optional<String> problem() {
-        if (mergesRequests()) {
-            return Optional.of("Seata's client merges requests; remove the system properties and the entries of the"
-                    + " configuration centre that set transport.enable*ClientBatchSendRequest");
+        if (RequestMerging.isOn()) {
+            return Optional.of("Seata's client merges requests; remove the system properties and environment variables"
+                    + " that set transport.enableRmClientBatchSendRequest or transport.enableTmClientBatchSendRequest");
         }
         return NODES.values().stream()
                 .filter(node -> !node.supports(REQUIRED))
-                .map(node -> "the coordinator at " + node.address()
+                .map(node -> "the coordinator at " + node.address
                         + " is Seata's server or an older Qiao; run the starter's release of Qiao on every node")
                 .findAny();
     }
@@ -75,9 +91,9 @@ public final class Coordinator {
     }
 
     /** Returns whether the node at an address, as Seata's hooks are given it, may be sent extensions. */
-    static boolean serves(String address) {
+    public static boolean serves(String address) {
         return NODES.values().stream()
-                .filter(node -> node.address().equals(address))
+                .filter(node -> node.address.equals(address))
                 .map(node -> node.supports(REQUIRED))
                 .reduce(Boolean::logicalAnd)
                 .orElse(false);
@@ -86,22 +102,15 @@ public final class Coordinator {
     /** Notes a node's answer to the registration of a connection. */
     static void welcome(Channel channel, Map<String, String> head) {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
-        Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Set.copyOf(Arrays.asList(list)));
+        Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list));
         NODES.put(channel, node);
-        if (!inUse && node.supports(REQUIRED) && !mergesRequests()) {
+        if (!inUse && node.supports(REQUIRED) && !RequestMerging.isOn()) {
             inUse = true;
-            LOG.info("Qiao's starter is in use, with the coordinator at {}", node.address());
         }
         warnOnce();
     }
 
     static void forget(Channel channel) {
         NODES.remove(channel);
-    }
-
-    /** A system property or a configuration centre can override what the starter has set. */
-    private static boolean mergesRequests() {
-        return RmNettyRemotingClient.getInstance().isEnableClientBatchSendRequest()
-                || TmNettyRemotingClient.getInstance().isEnableClientBatchSendRequest();
     }
 }

@@ -1,6 +1,7 @@
 package io.github.qiaotx.spring.seata;
 
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -15,40 +16,40 @@ import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
  * the answer. A node that does not know the starter gets the plain request.
  *
  * <pre>{@code
- * try (Exchange exchange = Exchange.open(GlobalLockQueryRequest.class, Map.of("qiao-wait", "1000"))) {
+ * try (Exchange exchange = Exchange.open(GlobalLockQueryRequest.class, "qiao-wait", "1000")) {
  *     RmNettyRemotingClient.getInstance().sendSyncRequest(request);
  *     String holder = exchange.answer().get("qiao-holder");
  * }
  * }</pre>
- *
- * <p>The {@code qiao-request} of a {@code BranchRegisterRequest} names the holder whose reservation it ends. Take that
- * name from {@link RequestKeys#next}, and use it for one branch only.
  */
 public final class Exchange implements AutoCloseable {
     private static final ThreadLocal<Exchange> INNERMOST = new ThreadLocal<>();
     private static final Map<RpcMessage, Exchange> BY_REQUEST = new ConcurrentHashMap<>();
 
     private final Class<? extends AbstractMessage> type;
-    private final Map<String, String> head;
+    private final String[] head;
     private final Exchange outer = INNERMOST.get();
     private final List<RpcMessage> requests = new ArrayList<>();
-    private volatile Map<String, String> answer = Map.of();
+    private volatile Map<String, String> answer = Collections.emptyMap();
 
-    private Exchange(Class<? extends AbstractMessage> type, Map<String, String> head) {
+    private Exchange(Class<? extends AbstractMessage> type, String... head) {
         this.type = type;
         this.head = head;
     }
 
-    /** Opens an exchange for the requests of exactly one class. Exchanges nest, and close in reverse order. */
-    public static Exchange open(Class<? extends AbstractMessage> type, Map<String, String> head) {
+    /**
+     * Opens an exchange for the requests of exactly one class. Exchanges nest, and close in reverse order.
+     *
+     * @param head keys and values in turn. An entry with an empty value is not sent.
+     */
+    public static Exchange open(Class<? extends AbstractMessage> type, String... head) {
         Exchange exchange = new Exchange(type, head);
         INNERMOST.set(exchange);
         return exchange;
     }
 
     /** Sends an extension that travels as a lock query without rows, and returns the head map of the answer. */
-    public static Map<String, String> query(String xid, String resource, Map<String, String> head)
-            throws TimeoutException {
+    public static Map<String, String> query(String xid, String resource, String... head) throws TimeoutException {
         GlobalLockQueryRequest request = new GlobalLockQueryRequest();
         request.setXid(xid);
         request.setResourceId(resource);
@@ -77,8 +78,12 @@ public final class Exchange implements AutoCloseable {
             exchange = exchange.outer;
         }
         if (exchange != null) {
-            request.getHeadMap().putAll(exchange.head);
-            exchange.answer = Map.of();
+            for (int i = 0; i < exchange.head.length; i += 2) {
+                if (!exchange.head[i + 1].isEmpty()) {
+                    request.putHead(exchange.head[i], exchange.head[i + 1]);
+                }
+            }
+            exchange.answer = Collections.emptyMap();
             exchange.requests.add(request);
             BY_REQUEST.put(request, exchange);
         }

@@ -1,51 +1,67 @@
 package io.github.qiaotx.spring.seata;
 
+import io.github.qiaotx.spring.support.Background;
+import io.github.qiaotx.spring.support.Texts;
+import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Executors;
-import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import org.apache.seata.common.thread.NamedThreadFactory;
+import java.util.concurrent.atomic.LongAdder;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /** The signs that a transaction may not be atomic which only this process can see. */
 public enum Hazard {
-    LOST_XID("lost-xid"),
-    ORPHAN_BRANCH("orphan-branch"),
-    UNCHECKED_COMMIT("unchecked-commit");
+    LOST_XID,
+    ORPHAN_BRANCH,
+    UNCHECKED_COMMIT,
+    HIDDEN_ERROR,
+    REFUSED_COMMIT;
 
     private static final Logger LOG = LoggerFactory.getLogger(Hazard.class);
     private static final int MAX_CAUSE = 1000;
+    private static final long SEND_DELAY_MILLIS = 1000;
     private static final Map<Hazard, Integer> UNSENT = new ConcurrentHashMap<>();
-    private static final ScheduledExecutorService SENDER =
-            Executors.newSingleThreadScheduledExecutor(new NamedThreadFactory("qiao-hazards", 1, true));
+    private static final Map<Hazard, LongAdder> TOTALS = new ConcurrentHashMap<>();
 
-    private final String kind;
+    /** Returns the hazard's name in logs and metrics, such as {@code lost-xid}. */
+    public String kind() {
+        return name().toLowerCase(Locale.ROOT).replace('_', '-');
+    }
 
-    Hazard(String kind) {
-        this.kind = kind;
+    /** Returns how many hazards of this kind the process has seen. */
+    public long total() {
+        return counter().sum();
+    }
+
+    /** Counts a hazard that the coordinator has found itself, and so needs no report. */
+    public void count() {
+        counter().increment();
+    }
+
+    private LongAdder counter() {
+        return TOTALS.computeIfAbsent(this, unused -> new LongAdder());
     }
 
     /** Logs a hazard, and tells the coordinator in the background. Further ones within a second are only counted. */
     @SuppressWarnings("FutureReturnValueIgnored") // send logs its own failure
     public void report(String xid, String cause) {
+        count();
         if (UNSENT.merge(this, 1, Integer::sum) == 1) {
-            LOG.warn("Hazard {} in transaction {}: {}", kind, xid, cause);
-            SENDER.schedule(() -> send(xid, cause), 1, TimeUnit.SECONDS);
+            LOG.warn("Hazard {} in transaction {}: {}", kind(), xid, cause);
+            Background.after(SEND_DELAY_MILLIS, () -> send(xid, Texts.truncate(cause, MAX_CAUSE)));
         }
     }
 
     private void send(String xid, String cause) {
-        Map<String, String> head = Map.of(
-                "qiao-hazard", kind,
-                "qiao-cause", cause.substring(0, Math.min(cause.length(), MAX_CAUSE)),
-                "qiao-count", UNSENT.remove(this).toString());
+        String count = UNSENT.remove(this).toString();
+        if (this == HIDDEN_ERROR && !Coordinator.supports("hidden-errors")) {
+            return; // an older node would raise an alert for a kind that it does not know
+        }
         try {
-            Exchange.query(xid, "", head);
+            Exchange.query(xid, "", "qiao-hazard", kind(), "qiao-cause", cause, "qiao-count", count);
         } catch (TimeoutException | RuntimeException e) {
-            LOG.warn("The coordinator could not be told of the hazard {} in transaction {}", kind, xid, e);
+            LOG.warn("The coordinator could not be told of the hazard {} in transaction {}", kind(), xid, e);
         }
     }
 }

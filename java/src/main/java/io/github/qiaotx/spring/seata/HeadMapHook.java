@@ -1,10 +1,14 @@
 package io.github.qiaotx.spring.seata;
 
+import io.github.qiaotx.spring.receipt.Scope;
+import io.github.qiaotx.spring.receipt.Scopes;
 import org.apache.seata.core.protocol.MessageType;
 import org.apache.seata.core.protocol.RegisterRMRequest;
 import org.apache.seata.core.protocol.RegisterTMRequest;
+import org.apache.seata.core.protocol.ResultCode;
 import org.apache.seata.core.protocol.RpcMessage;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
+import org.apache.seata.core.protocol.transaction.BranchRegisterResponse;
 import org.apache.seata.core.rpc.hook.RpcHook;
 import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
@@ -23,19 +27,28 @@ public final class HeadMapHook implements RpcHook {
             hello(RmNettyRemotingClient.getInstance(), MessageType.TYPE_REG_RM_RESULT, request);
         } else if (Coordinator.serves(address)) {
             Exchange.sending(request);
-            markBranch(request);
+            if (request.getBody().getClass() == BranchRegisterRequest.class) { // a lock query is a subclass
+                beforeBranch(((BranchRegisterRequest) request.getBody()).getXid(), request);
+            }
         }
     }
 
     @Override
-    public void doAfterResponse(String address, RpcMessage request, Object response) {}
+    public void doAfterResponse(String address, RpcMessage request, Object response) {
+        if (response instanceof BranchRegisterResponse
+                && ((BranchRegisterResponse) response).getResultCode() == ResultCode.Success) {
+            Scopes.current(((BranchRegisterRequest) request.getBody()).getXid()).ifPresent(Scope::markStarted);
+        }
+    }
 
-    /** A lock query is a subclass of the registration, and may have no XID. */
-    private static void markBranch(RpcMessage request) {
-        if (request.getBody() instanceof BranchRegisterRequest branch
-                && branch.getTypeCode() == MessageType.TYPE_BRANCH_REGISTER
-                && request.getHead(RequestKeys.HEAD) == null) {
-            request.putHead(RequestKeys.HEAD, RequestKeys.next(branch.getXid()));
+    /** Marks a branch, or refuses it. Seata treats an exception like a failed registration, and rolls the work back. */
+    private static void beforeBranch(String xid, RpcMessage request) {
+        if (Scopes.current(xid).filter(Scope::isAbandoned).isPresent()) {
+            throw new IllegalStateException("this call may not write in transaction " + xid
+                    + ", because its caller has timed out and may have repeated it; give the call a longer time-out");
+        }
+        if (request.getHead(RequestKeys.HEAD) == null) {
+            request.putHead(RequestKeys.HEAD, RequestKeys.next(xid));
         }
     }
 

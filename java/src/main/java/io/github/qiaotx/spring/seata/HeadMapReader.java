@@ -24,7 +24,8 @@ final class HeadMapReader implements RemotingProcessor {
 
     @Override
     public void process(ChannelHandlerContext context, RpcMessage answer) {
-        boolean accepted = answer.getBody() instanceof AbstractIdentifyResponse body && body.isIdentified();
+        boolean accepted = answer.getBody() instanceof AbstractIdentifyResponse
+                && ((AbstractIdentifyResponse) answer.getBody()).isIdentified();
         if (accepted && context.pipeline().get(Observer.class) == null) {
             context.pipeline().addBefore(context.name(), null, new Observer());
             Coordinator.welcome(context.channel(), answer.getHeadMap());
@@ -38,7 +39,8 @@ final class HeadMapReader implements RemotingProcessor {
     /** The answer repeats the key only if the leader has stored it where it will look for marks. */
     private static void countBranch(RpcMessage request, RpcMessage answer) {
         String key = answer.getHead(RequestKeys.HEAD);
-        if (key != null && request.getBody() instanceof BranchRegisterRequest branch) {
+        if (key != null && request.getBody() instanceof BranchRegisterRequest) {
+            BranchRegisterRequest branch = (BranchRegisterRequest) request.getBody();
             Scopes.all(branch.getXid()).forEach(scope -> scope.confirm(key));
         }
     }
@@ -46,7 +48,8 @@ final class HeadMapReader implements RemotingProcessor {
     private final class Observer extends ChannelInboundHandlerAdapter {
         @Override
         public void channelRead(ChannelHandlerContext context, Object message) {
-            if (message instanceof RpcMessage answer && answer.getBody() instanceof AbstractResultMessage) {
+            if (message instanceof RpcMessage && ((RpcMessage) message).getBody() instanceof AbstractResultMessage) {
+                RpcMessage answer = (RpcMessage) message;
                 MessageFuture waiting = client.getFutures().get(answer.getId());
                 if (waiting != null) {
                     Exchange.answered(waiting.getRequestMessage(), answer.getHeadMap());

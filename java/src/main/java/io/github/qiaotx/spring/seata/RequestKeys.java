@@ -2,20 +2,15 @@ package io.github.qiaotx.spring.seata;
 
 import io.github.qiaotx.spring.receipt.Scopes;
 import java.util.concurrent.ThreadLocalRandom;
-import org.apache.seata.core.context.RootContext;
 
 /** Names the registrations of branches. */
 public final class RequestKeys {
-    static final String HEAD = "qiao-request";
+    public static final String HEAD = "qiao-request";
 
     private RequestKeys() {}
 
     /** Returns a new request key for a branch that the current thread will register. It ends with the scope's mark. */
-    public static String next() {
-        return next(RootContext.getXID());
-    }
-
-    static String next(String xid) {
+    public static String next(String xid) {
         return Long.toHexString(ThreadLocalRandom.current().nextLong()) + (xid == null ? "" : Scopes.mark(xid));
     }
 }

@@ -9,18 +9,25 @@ import static org.mockito.Mockito.when;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** A caller that is kept at the gate by mistake ends its test by the time-out, which is below the gate's own. */
+/** A caller that is kept at the gate by mistake ends its test by the time-out, which is below its patience. */
 @Timeout(25)
+@SuppressWarnings("FutureReturnValueIgnored") // most tests do not care how a wait ends
 class ConnectionGateTest {
     private static final Set<String> ROW = Set.of("stock:1");
 
-    private final ConnectionGate gate = new ConnectionGate(() -> 3);
+    private static final long PATIENCE = 60_000;
+
+    private int poolSize = 3;
+    private final ConnectionGate gate = new ConnectionGate(() -> poolSize);
     private final CompletableFuture<Boolean> endOfWaits = new CompletableFuture<>();
 
     @AfterEach
@@ -29,7 +36,7 @@ class ConnectionGateTest {
     }
 
     private Connection enter(String xid) throws Throwable {
-        return gate.enter(xid, () -> mock(Connection.class));
+        return gate.enter(xid, PATIENCE, () -> mock(Connection.class));
     }
 
     /** Returns once the caller has its connection, or is blocked. */
@@ -37,7 +44,7 @@ class ConnectionGateTest {
         CompletableFuture<Connection> entered = new CompletableFuture<>();
         Thread caller = new Thread(() -> {
             try {
-                entered.complete(gate.enter(xid, checkout));
+                entered.complete(gate.enter(xid, PATIENCE, checkout));
             } catch (Throwable e) {
                 entered.completeExceptionally(e);
             }
@@ -51,10 +58,25 @@ class ConnectionGateTest {
         return arrive(xid, () -> mock(Connection.class));
     }
 
-    private void startWaiting(String xid) {
+    /** Returns once a statement that cannot give its connection back waits for the row. */
+    private CompletableFuture<WaitResult> startWaiting(String xid) {
         CompletableFuture<Boolean> started = new CompletableFuture<>();
-        new Thread(() -> gate.whileWaiting(xid, ROW, () -> started.complete(true) && endOfWaits.join())).start();
+        CompletableFuture<Boolean> answer = endOfWaits.copy();
+        CompletableFuture<WaitResult> result = new CompletableFuture<>();
+        new Thread(() -> result.complete(gate.awaitRows(
+                                xid,
+                                ROW,
+                                () -> started.complete(true) && answer.join(),
+                                () -> answer.complete(false),
+                                false)
+                        .orElseThrow()))
+                .start();
         started.join();
+        return result;
+    }
+
+    private Optional<WaitResult> awaitBriefly(String xid, Set<String> rows, boolean canGiveBack) {
+        return gate.awaitRows(xid, rows, () -> true, () -> {}, canGiveBack);
     }
 
     @Test
@@ -113,10 +135,38 @@ class ConnectionGateTest {
         enter("a");
         enter("b");
         startWaiting("a");
-        assertThat(gate.whileWaiting("b", ROW, () -> true)).isEmpty();
+        assertThat(awaitBriefly("b", ROW, false)).contains(WaitResult.REFUSED);
 
         gate.leave(holders);
-        assertThat(gate.whileWaiting("b", ROW, () -> true)).contains(true);
+        assertThat(awaitBriefly("b", ROW, false)).contains(WaitResult.GRANTED);
+    }
+
+    @Test
+    void waitersBeyondHalfOfThePoolGiveTheirConnectionsBackIfTheyCan() {
+        poolSize = 4;
+        startWaiting("a");
+        assertThat(awaitBriefly("b", ROW, true)).contains(WaitResult.GRANTED);
+        startWaiting("b");
+        assertThat(awaitBriefly("c", ROW, true)).isEmpty();
+    }
+
+    @Test
+    void aTransactionThatIsHeldBackForTooLongGetsHalfOfThePoolFreed() throws Throwable {
+        poolSize = 4;
+        List<CompletableFuture<WaitResult>> waits = new ArrayList<>();
+        for (String xid : List.of("a", "b", "c")) {
+            enter(xid);
+            waits.add(startWaiting(xid));
+        }
+        var patient = arrive("d");
+        assertThat(patient).isNotDone();
+
+        gate.enter("unrelated", 1, () -> mock(Connection.class));
+        assertThat(waits.get(2).get()).isEqualTo(WaitResult.CUT_SHORT);
+        patient.get();
+        assertThat(waits.subList(0, 2)).noneMatch(CompletableFuture::isDone);
+        assertThat(awaitBriefly("d", ROW, false)).contains(WaitResult.CUT_SHORT);
+        assertThat(awaitBriefly("unrelated", Set.of("stock:2"), false)).contains(WaitResult.GRANTED);
     }
 
     @Test
@@ -124,7 +174,7 @@ class ConnectionGateTest {
         when(enter("a").isClosed()).thenReturn(true);
         enter("b");
         startWaiting("b");
-        assertThatThrownBy(() -> gate.enter("c", () -> {
+        assertThatThrownBy(() -> gate.enter("c", PATIENCE, () -> {
                     throw new SQLException("refused");
                 }))
                 .hasMessage("refused");

@@ -1,11 +1,13 @@
 package io.github.qiaotx.spring.lock;
 
+import static org.apache.seata.core.exception.TransactionExceptionCode.LockKeyConflict;
+import static org.apache.seata.core.exception.TransactionExceptionCode.LockKeyConflictFailFast;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.mockito.ArgumentMatchers.any;
 import static org.mockito.ArgumentMatchers.anyBoolean;
+import static org.mockito.ArgumentMatchers.anyLong;
 import static org.mockito.ArgumentMatchers.eq;
-import static org.mockito.Mockito.RETURNS_DEEP_STUBS;
 import static org.mockito.Mockito.doReturn;
 import static org.mockito.Mockito.doThrow;
 import static org.mockito.Mockito.inOrder;
@@ -16,60 +18,116 @@ import static org.mockito.Mockito.times;
 import static org.mockito.Mockito.verify;
 import static org.mockito.Mockito.when;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.lock.LockQueue.Holder;
+import io.github.qiaotx.spring.receipt.Scope;
+import io.github.qiaotx.spring.receipt.Scopes;
 import java.sql.Connection;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.sql.Statement;
-import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 import java.util.Set;
 import org.apache.seata.core.context.GlobalLockConfigHolder;
 import org.apache.seata.core.context.RootContext;
+import org.apache.seata.core.exception.TransactionExceptionCode;
 import org.apache.seata.core.model.GlobalLockConfig;
-import org.apache.seata.rm.datasource.ConnectionProxy;
-import org.apache.seata.rm.datasource.StatementProxy;
+import org.apache.seata.core.protocol.ResultCode;
+import org.apache.seata.core.protocol.RpcMessage;
+import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
+import org.apache.seata.core.protocol.transaction.BranchRegisterResponse;
+import org.apache.seata.rm.datasource.exec.LockWaitTimeoutException;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.mockito.ArgumentCaptor;
 import org.mockito.InOrder;
 
+/** The tests play Seata's part: they run its locking query and its write, and show its requests to the hook. */
 class QueueingConnectionTest {
+    private static final String XID = "tc:8091:1";
+    private static final String LOCK = "SELECT * FROM stock WHERE id = 1 FOR UPDATE";
     private static final String DELETE = "DELETE FROM stock WHERE id = 1";
     private static final Set<String> ROW = Set.of("stock:1");
 
     private final LockQueue queue = mock(LockQueue.class);
-    private final ConnectionProxy seata = mock(ConnectionProxy.class, RETURNS_DEEP_STUBS);
-    private final Statement seatasStatement = mock(StatementProxy.class);
+    private final Connection pooled = mock(Connection.class);
+    private final Statement statement = mock(Statement.class);
+    private final ResultSet rows = mock(ResultSet.class);
     private final ConnectionGate gate = new ConnectionGate(() -> 10);
-    private final RowFinder finder = spy(new RowFinder(gate));
-    private final Connection connection = QueueingConnection.wrap(seata, finder, new Reservation(queue, gate), gate);
+    private final RowFinder finder = spy(new RowFinder(null, "mysql", "db", gate));
+    private final Connection connection =
+            QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate);
 
     @BeforeEach
-    void begin() throws Throwable {
-        RootContext.bind("tc:8091:1");
-        when(seata.getDbType()).thenReturn("mysql");
-        when(seata.createStatement()).thenReturn(seatasStatement);
-        when(seata.getContext().hasLockKey()).thenReturn(true);
+    void begin() throws SQLException {
+        RootContext.bind(XID);
+        when(pooled.createStatement()).thenReturn(statement);
+        when(statement.executeQuery(any())).thenReturn(rows);
+        when(rows.isBeforeFirst()).thenReturn(true);
         when(queue.available()).thenReturn(true);
-        when(queue.reserve(any(), any(), any(), anyBoolean())).thenReturn(true);
-        when(queue.finish(any(), any())).thenCallRealMethod();
+        when(queue.maxWait()).thenReturn(3000L);
+        when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
         doReturn(ROW).when(finder).find(any(), any(), any(), any());
     }
 
     @AfterEach
-    void end() {
+    void end() throws SQLException {
+        connection.close();
+        Scopes.all(XID).forEach(Scopes::close);
         RootContext.unbind();
         GlobalLockConfigHolder.remove();
     }
 
     private void delete() throws SQLException {
+        connection.createStatement().executeQuery(LOCK);
         connection.createStatement().executeUpdate(DELETE);
     }
 
     private void verifyReservations(int count) {
-        verify(queue, times(count)).reserve(any(), any(), any(), anyBoolean());
+        verify(queue, times(count)).reserve(any(), any(), anyLong(), anyBoolean());
+    }
+
+    private void rowsAreTaken() {
+        when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(false);
+    }
+
+    /** Makes a wait last until its limit, which is short. */
+    private void waitsTimeOut() {
+        rowsAreTaken();
+        GlobalLockConfig brief = new GlobalLockConfig();
+        brief.setLockRetryTimes(3);
+        GlobalLockConfigHolder.setAndReturnPrevious(brief);
+        when(queue.await(any(), any(), anyLong(), anyBoolean())).then(call -> {
+            Thread.sleep(call.getArgument(2, Long.class));
+            return false;
+        });
+    }
+
+    private static BranchRegisterRequest registration(String lockKey, boolean explicit) {
+        BranchRegisterRequest request = new BranchRegisterRequest();
+        request.setXid(XID);
+        request.setResourceId("db");
+        request.setLockKey(lockKey);
+        request.setApplicationData(explicit ? "{\"autoCommit\":false}" : null);
+        return request;
+    }
+
+    private static Optional<String> requestKey(String lockKey) {
+        return Reservation.of(registration(lockKey, true)).flatMap(Reservation::takeRequestKey);
+    }
+
+    /** Answers a registration with a failure, or with a success for null. It returns the code that Seata then sees. */
+    private static TransactionExceptionCode answer(boolean explicit, TransactionExceptionCode failure) {
+        RpcMessage request = new RpcMessage();
+        request.setBody(registration("stock:1", explicit));
+        BranchRegisterResponse response = new BranchRegisterResponse();
+        response.setResultCode(failure == null ? ResultCode.Success : ResultCode.Failed);
+        response.setTransactionExceptionCode(failure);
+        new QueueHook().doAfterResponse("tc:8091", request, response);
+        return response.getTransactionExceptionCode();
     }
 
     @Test
@@ -79,13 +137,34 @@ class QueueingConnectionTest {
         connection.rollback(mock(Savepoint.class));
         connection.commit();
 
-        InOrder order = inOrder(queue, seata, seatasStatement);
-        order.verify(queue).reserve(any(), eq(ROW), eq(Duration.ZERO), eq(false));
-        order.verify(seatasStatement, times(2)).executeUpdate(DELETE);
-        order.verify(seata).commit();
+        InOrder order = inOrder(queue, pooled, statement);
+        order.verify(queue).reserve(any(), eq(ROW), eq(0L), eq(false));
+        order.verify(statement).executeQuery(LOCK);
+        order.verify(pooled).commit();
         order.verify(queue).release(any());
         verify(queue).release(any());
         verifyReservations(1);
+    }
+
+    @Test
+    void aRegistrationOfItsRowsEndsTheTurn() throws SQLException {
+        delete();
+        assertThat(requestKey("stock:2;order:1")).isEmpty();
+        assertThat(requestKey("order:7;stock:2,1")).isPresent();
+        answer(true, null);
+        connection.commit();
+        verify(queue, never()).release(any());
+    }
+
+    @Test
+    void aRequestKeyIsUsedAgainOnlyAfterAConflict() throws SQLException {
+        delete();
+        String key = requestKey("stock:1").orElseThrow();
+        assertThat(answer(true, LockKeyConflict)).isEqualTo(LockKeyConflict);
+        assertThat(requestKey("stock:1")).contains(key);
+        assertThat(requestKey("stock:1")).as("the answer is lost").isEmpty();
+        answer(true, TransactionExceptionCode.FailedWriteSession);
+        assertThat(requestKey("stock:1")).isEmpty();
     }
 
     @Test
@@ -93,51 +172,86 @@ class QueueingConnectionTest {
         delete();
         connection.setAutoCommit(true);
         delete();
-        connection.close();
+        connection.rollback();
 
         ArgumentCaptor<Holder> holders = ArgumentCaptor.forClass(Holder.class);
         verify(queue, times(2)).release(holders.capture());
-        assertThat(holders.getAllValues()).doesNotHaveDuplicates();
+        assertThat(holders.getAllValues()).extracting(holder -> holder.name).doesNotHaveDuplicates();
     }
 
     @Test
     void releasesAfterAFailedCommit() throws SQLException {
-        SQLException failure = new SQLException("conflict");
-        doThrow(failure).when(seata).commit();
+        SQLException failure = new SQLException("broken");
+        doThrow(failure).when(pooled).commit();
         delete();
         assertThatThrownBy(connection::commit).isSameAs(failure);
         verify(queue).release(any());
     }
 
     @Test
-    void releasesAtOnceIfTheFirstWriteHasChangedNothing() throws SQLException {
-        when(seata.getContext().hasLockKey()).thenReturn(false);
+    void releasesAtOnceOnlyIfTheFirstStatementHasMatchedNothing() throws SQLException {
         delete();
-        verify(queue).release(any());
-    }
-
-    @Test
-    void keepsARowThatItHasReadForUpdate() throws SQLException {
-        when(seata.getContext().hasLockKey()).thenReturn(false);
-        connection.createStatement().execute("SELECT * FROM stock WHERE id = 1 FOR UPDATE");
+        when(rows.isBeforeFirst()).thenReturn(false);
         delete();
         verify(queue, never()).release(any());
+        connection.commit();
+        delete();
+        verify(queue, times(2)).release(any());
     }
 
     @Test
     void givesUpItsRowsWhenItIsRefusedAndRunsTheStatement() throws SQLException {
+        Scopes.open(Scope.ofInitiator(XID, false, Caller.current()));
         delete();
         doReturn(Set.of("stock:2")).when(finder).find(any(), any(), any(), any());
-        when(seata.getContext().inGlobalTransaction()).thenReturn(true);
-        when(queue.reserve(any(), any(), any(), anyBoolean())).thenReturn(false);
+        rowsAreTaken();
         delete();
         delete();
 
-        InOrder order = inOrder(queue, seatasStatement);
-        order.verify(queue).reserve(any(), eq(Set.of("stock:2")), eq(Reservation.WAIT), eq(true));
+        InOrder order = inOrder(queue, statement);
+        order.verify(queue).await(any(), eq(Set.of("stock:2")), eq(3000L), eq(true));
         order.verify(queue).release(any());
-        order.verify(seatasStatement, times(2)).executeUpdate(DELETE);
-        verifyReservations(3);
+        order.verify(statement, times(2)).executeUpdate(DELETE);
+        verifyReservations(2);
+        assertThat(answer(true, LockKeyConflict)).as("Seata polls as usual").isEqualTo(LockKeyConflict);
+    }
+
+    @Test
+    void waitsOnlyAsLongAsSeataPollsForAnUnknownCaller() throws SQLException {
+        rowsAreTaken();
+        delete();
+        verify(queue).await(any(), any(), eq(300L), anyBoolean());
+    }
+
+    @Test
+    void anExplicitTransactionDoesNotPollAfterItsWait() throws SQLException {
+        waitsTimeOut();
+        delete();
+        assertThat(answer(true, LockKeyConflict)).isEqualTo(LockKeyConflictFailFast);
+        connection.rollback();
+
+        when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
+        delete();
+        assertThat(answer(true, LockKeyConflict)).as("the next transaction").isEqualTo(LockKeyConflict);
+    }
+
+    @Test
+    void anAutocommitStatementIsNotRepeatedAfterItsWait() throws SQLException {
+        waitsTimeOut();
+        delete();
+        answer(false, LockKeyConflict);
+        connection.rollback();
+        assertThatThrownBy(this::delete).isInstanceOf(LockWaitTimeoutException.class);
+        verify(statement).executeQuery(LOCK);
+    }
+
+    @Test
+    void seatasRepetitionsOfAStatementDoNotQueueAgain() throws SQLException {
+        delete();
+        answer(false, LockKeyConflict);
+        connection.rollback();
+        delete();
+        verifyReservations(1);
     }
 
     @Test
@@ -145,8 +259,15 @@ class QueueingConnectionTest {
         doThrow(new IllegalStateException()).when(finder).find(any(), any(), any(), any());
         delete();
         delete();
-        verify(seatasStatement, times(2)).executeUpdate(DELETE);
+        verify(statement, times(2)).executeUpdate(DELETE);
         verify(finder).find(any(), any(), any(), any());
+        verifyReservations(0);
+    }
+
+    @Test
+    void doesNotQueueForSeatasQueryAfterOneThatMustNotWait() throws SQLException {
+        connection.createStatement().executeQuery(LOCK + " NOWAIT");
+        connection.createStatement().executeQuery("SELECT id FROM stock WHERE id = 1 FOR UPDATE");
         verifyReservations(0);
     }
 
@@ -174,9 +295,9 @@ class QueueingConnectionTest {
     }
 
     @Test
-    void statementsEqualOnlyThemselves() throws SQLException {
-        Statement statement = connection.createStatement();
-        List<Statement> open = List.of(connection.createStatement(), statement);
-        assertThat(open.indexOf(statement)).isEqualTo(1);
+    void statementsEqualOnlyThemselvesAndLeadBackToTheConnection() throws SQLException {
+        Statement own = connection.createStatement();
+        assertThat(List.of(connection.createStatement(), own).indexOf(own)).isEqualTo(1);
+        assertThat(own.getConnection()).isSameAs(connection);
     }
 }

@@ -1,7 +1,6 @@
 package io.github.qiaotx.spring.lock;
 
 import java.util.HashMap;
-import java.util.List;
 import java.util.Map;
 import org.apache.seata.sqlparser.struct.ColumnMeta;
 import org.apache.seata.sqlparser.struct.IndexMeta;
@@ -12,7 +11,7 @@ import org.apache.seata.sqlparser.struct.TableMeta;
 final class Tables {
     private Tables() {}
 
-    static TableMeta withKey(String name, int type, String... columns) {
+    static Table withKey(String name, int type, String... columns) {
         TableMeta table = new TableMeta();
         table.setTableName(name);
         IndexMeta key = new IndexMeta();
@@ -25,13 +24,13 @@ final class Tables {
             table.getAllColumns().put(columnName, column);
             key.getValues().add(column);
         }
-        return table;
+        return new Table(table);
     }
 
-    static Map<Integer, List<Object>> arguments(Object... values) {
-        Map<Integer, List<Object>> arguments = new HashMap<>();
+    static Map<Integer, Object> arguments(Object... values) {
+        Map<Integer, Object> arguments = new HashMap<>();
         for (Object value : values) {
-            arguments.put(arguments.size() + 1, List.of(value));
+            arguments.put(arguments.size() + 1, value);
         }
         return arguments;
     }

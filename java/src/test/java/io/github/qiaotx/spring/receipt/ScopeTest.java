@@ -2,6 +2,8 @@ package io.github.qiaotx.spring.receipt;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
+import io.github.qiaotx.spring.caller.Caller;
+import io.github.qiaotx.spring.support.Binding;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
@@ -11,7 +13,7 @@ class ScopeTest {
     private static final long ID = 1295; // zz
 
     private static Scope handler(String parameters) {
-        return new Scope(Call.parse(XID + parameters).orElseThrow(), false, ID);
+        return new Scope(Call.parse(XID + parameters).orElseThrow(), false, ID, Caller.current());
     }
 
     private static String receipt(Scope scope) {
@@ -30,7 +32,7 @@ class ScopeTest {
 
     @Test
     void acceptsOnlyWhatHasSucceeded() {
-        Scope scope = Scope.ofInitiator(XID, true);
+        Scope scope = Scope.ofInitiator(XID, true, Caller.current());
         OutgoingCall first = scope.call("POST a/b");
         assertThat(first.header()).isEqualTo(XID + ";path=1.;checked=1");
         first.succeeded(List.of("41 old:1, 42 a:1"));
@@ -42,6 +44,55 @@ class ScopeTest {
         broken.failed();
         assertThat(receipt(scope)).isEqualTo("42 ?2. a:1");
         assertThat(scope.callNames()).startsWith("POST+a%2Fb without+a+receipt revoked");
+    }
+
+    @Test
+    void passesOnTheFirstHiddenErrorThatTheApplicationHasNotAccepted() {
+        Scope scope = handler(";path=2.");
+        OutgoingCall accepted = scope.call("POST coupons/redeem");
+        accepted.acceptErrors();
+        accepted.succeeded(List.of("42, 42 threw Expired"));
+        scope.call("a visible error").answeredWithError(List.of("42, 42 threw Visible"));
+        scope.call("a stored reply").succeeded(List.of("42", "41 threw Old"));
+        scope.call("POST stock/take").succeeded(List.of("42", "42 threw SoldOut"));
+        scope.call("POST points/add").succeeded(List.of("42, 42 threw Later"));
+        String reply = scope.provisionalReceipt(true).encodeReply();
+        assertThat(reply).endsWith(", 42 threw SoldOut POST+stock%2Ftake");
+
+        Scope initiator = Scope.ofInitiator(XID, false, Caller.current());
+        initiator.call("POST orders/place").succeeded(List.of(reply));
+        assertThat(initiator.receipt().hiddenError().orElseThrow().toString()).contains("POST stock/take", "SoldOut");
+        assertThat(receipt(initiator)).doesNotContain("threw");
+    }
+
+    @Test
+    void theWorkOfAnErrorReplyCountsOnlyIfErrorsAreAccepted() {
+        Scope scope = handler(";path=2.");
+        scope.call("").answeredWithError(List.of("42 a:1"));
+        OutgoingCall accepted = scope.call("");
+        accepted.acceptErrors();
+        accepted.answeredWithError(List.of("42 b:1"));
+        assertThat(receipt(scope)).isEqualTo("42 b:1");
+    }
+
+    @Test
+    void tellsItsCallerOfADelayAndItsCalleesOfTheLimit() {
+        Scope scope = Scope.ofHandler(Call.parse(XID + ";path=2.").orElseThrow(), Caller.unknown());
+        OutgoingCall call = scope.call("");
+        assertThat(call.header()).endsWith(";wait=0");
+        call.onDelay(scope::markDelayed);
+        call.succeeded(List.of("42 a:1, 42 waited"));
+        assertThat(scope.receipt().encodeReply()).isEqualTo("42 a:1, 42 waited");
+    }
+
+    @Test
+    void isAbandonedOnlyIfItsCallerGivesUpBeforeItHasStarted() {
+        Caller gone = Caller.of(0, Caller.NEVER, false);
+        assertThat(Scope.ofHandler(Call.of(XID), gone).isAbandoned()).isTrue();
+        assertThat(Scope.ofInitiator(XID, false, gone).isAbandoned()).isFalse();
+        Scope called = Scope.ofHandler(Call.of(XID), gone);
+        called.call("");
+        assertThat(called.isAbandoned()).isFalse();
     }
 
     @Test
@@ -110,7 +161,7 @@ class ScopeTest {
         assertThat(Scopes.current(XID)).containsSame(first);
         Scopes.open(second);
         assertThat(Scopes.mark(XID)).isEmpty();
-        try (Scopes.Binding unused = Scopes.bind(second)) {
+        try (Binding unused = Scopes.bind(second)) {
             assertThat(Scopes.current(XID)).containsSame(second);
             assertThat(Scopes.current("h:8091:43")).isEmpty();
         }

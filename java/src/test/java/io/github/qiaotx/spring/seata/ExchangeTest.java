@@ -19,9 +19,9 @@ class ExchangeTest {
     @Test
     void extendsOnlyRequestsOfItsOwnClassWhileItIsOpen() {
         // In Seata, a lock query is a subclass of a registration.
-        try (Exchange outer = Exchange.open(BranchRegisterRequest.class, Map.of("a", "1"))) {
+        try (Exchange outer = Exchange.open(BranchRegisterRequest.class, "a", "1")) {
             assertThat(send(new GlobalLockQueryRequest()).getHeadMap()).isEmpty();
-            try (Exchange inner = Exchange.open(GlobalLockQueryRequest.class, Map.of("b", "2"))) {
+            try (Exchange inner = Exchange.open(GlobalLockQueryRequest.class, "b", "2")) {
                 assertThat(send(new GlobalLockQueryRequest()).getHeadMap()).containsOnlyKeys("b");
                 RpcMessage registration = send(new BranchRegisterRequest());
                 assertThat(registration.getHeadMap()).containsOnlyKeys("a");

@@ -1,4 +1,4 @@
-package io.github.qiaotx.spring.http;
+package io.github.qiaotx.spring.servlet;
 
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
@@ -10,7 +10,7 @@ import org.springframework.web.servlet.ModelAndView;
 /** Notes what a controller has thrown. No filter sees that if it is handled, and the status may then be 200. */
 final class ThrownExceptions implements HandlerExceptionResolver, Ordered {
     /** It is a constant, so that a filter can read it without Spring MVC. */
-    static final String ATTRIBUTE = "io.github.qiaotx.spring.http.ThrownExceptions";
+    static final String ATTRIBUTE = "io.github.qiaotx.spring.servlet.ThrownExceptions";
 
     @Override
     public int getOrder() {

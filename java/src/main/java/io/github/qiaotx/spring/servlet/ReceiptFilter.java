@@ -1,10 +1,12 @@
-package io.github.qiaotx.spring.http;
+package io.github.qiaotx.spring.servlet;
 
 import io.github.qiaotx.spring.call.Incoming;
+import io.github.qiaotx.spring.call.ThreadXid;
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.Receipt;
-import io.github.qiaotx.spring.receipt.Scopes;
 import io.github.qiaotx.spring.seata.Coordinator;
+import io.github.qiaotx.spring.support.Binding;
 import jakarta.servlet.AsyncEvent;
 import jakarta.servlet.AsyncListener;
 import jakarta.servlet.FilterChain;
@@ -17,10 +19,9 @@ import java.io.IOException;
 import java.io.PrintWriter;
 import java.util.List;
 import java.util.Optional;
-import org.apache.seata.core.context.RootContext;
+import org.springframework.util.StringUtils;
 import org.springframework.web.context.request.async.WebAsyncUtils;
 import org.springframework.web.filter.OncePerRequestFilter;
-import org.springframework.web.util.DisconnectedClientHelper;
 
 /** Gives each request in a transaction a scope, and its reply the receipt. It holds back no byte of the reply. */
 final class ReceiptFilter extends OncePerRequestFilter {
@@ -33,14 +34,14 @@ final class ReceiptFilter extends OncePerRequestFilter {
     protected void doFilterInternal(HttpServletRequest request, HttpServletResponse response, FilterChain chain)
             throws IOException, ServletException {
         List<Call> calls = Incoming.calls(request.getHeader(Call.HEADER));
-        String xid = request.getHeader(RootContext.KEY_XID);
+        String xid = request.getHeader(ThreadXid.HEADER);
         String name = request.getMethod() + " " + request.getRequestURI();
-        if (xid != null && !xid.isBlank()) {
-            serve(request, new Reply(request, response, Incoming.begin(name, xid, calls)), chain);
+        if (StringUtils.hasText(xid)) {
+            serve(request, new Reply(request, response, Incoming.begin(name, xid, calls, Caller.UNKNOWN)), chain);
             return;
         }
         try {
-            Incoming.checkNoneLost(name, calls, request.getHeader(RootContext.KEY_BRANCH_TYPE));
+            Incoming.checkNoneLost(name, calls, request.getHeader(ThreadXid.BRANCH_TYPE_HEADER));
         } catch (Incoming.LostXidException e) {
             response.setStatus(HttpServletResponse.SC_BAD_REQUEST);
             response.setContentType("text/plain;charset=UTF-8");
@@ -54,15 +55,15 @@ final class ReceiptFilter extends OncePerRequestFilter {
             throws IOException, ServletException {
         WebAsyncUtils.getAsyncManager(request)
                 .registerCallableInterceptor(JoiningCallables.class, new JoiningCallables(reply.incoming));
-        boolean wasBound = RootContext.inGlobalTransaction();
-        try (Scopes.Binding unused = reply.incoming.bind()) {
+        boolean wasBound = ThreadXid.get() != null;
+        try (Binding unused = reply.incoming.bind()) {
             chain.doFilter(request, reply);
         } catch (IOException | ServletException | RuntimeException | Error e) {
             reply.fail(e);
             throw e;
         } finally {
             if (!wasBound) { // after an asynchronous start Seata leaves the XID, and the thread's next requests join it
-                RootContext.unbind();
+                ThreadXid.unbind();
             }
             if (request.isAsyncStarted()) {
                 request.getAsyncContext().addListener(reply);
@@ -76,7 +77,9 @@ final class ReceiptFilter extends OncePerRequestFilter {
     private static final class Reply extends HttpServletResponseWrapper implements AsyncListener {
         private final HttpServletRequest request;
         private final Incoming incoming;
-        private volatile boolean failed;
+
+        /** The class of the exception by which the handler has failed, or null. */
+        private volatile Class<?> failure;
 
         Reply(HttpServletRequest request, HttpServletResponse response, Incoming incoming) {
             super(response);
@@ -88,7 +91,7 @@ final class ReceiptFilter extends OncePerRequestFilter {
             if (!isCommitted()) {
                 setReceipt(
                         hasFailed()
-                                ? incoming.receiptOfFailure()
+                                ? incoming.receiptOfFailure(failure)
                                 : incoming.provisionalReceipt(ReturnedBodies.hasOne(request)));
             }
         }
@@ -98,16 +101,19 @@ final class ReceiptFilter extends OncePerRequestFilter {
         }
 
         private boolean hasFailed() {
-            if (request.getAttribute(ThrownExceptions.ATTRIBUTE) instanceof Throwable thrown) {
-                fail(thrown);
+            Object thrown = request.getAttribute(ThrownExceptions.ATTRIBUTE);
+            if (thrown instanceof Throwable) {
+                fail((Throwable) thrown);
             }
-            return failed;
+            return failure != null;
         }
 
         /** A caller may hang up when it has read all that it wants, which is no failure of the handler. */
         void fail(Throwable cause) {
-            if (cause == null || !DisconnectedClientHelper.isClientDisconnectedException(cause)) {
-                failed = true;
+            if (cause == null) {
+                failure = Throwable.class;
+            } else if (!Disconnects.caused(cause, isCommitted())) {
+                failure = cause.getClass();
             }
         }
 
@@ -117,7 +123,7 @@ final class ReceiptFilter extends OncePerRequestFilter {
                 return;
             }
             Optional<String> receipt = incoming.end();
-            setReceipt(hasFailed() ? incoming.receiptOfFailure() : receipt);
+            setReceipt(hasFailed() ? incoming.receiptOfFailure(failure) : receipt);
         }
 
         @Override

@@ -1,4 +1,4 @@
-package io.github.qiaotx.spring.http;
+package io.github.qiaotx.spring.servlet;
 
 import jakarta.servlet.ServletRequest;
 import org.springframework.core.MethodParameter;
@@ -32,8 +32,8 @@ final class ReturnedBodies implements ResponseBodyAdvice<Object> {
             Class<? extends HttpMessageConverter<?>> converter,
             ServerHttpRequest request,
             ServerHttpResponse response) {
-        if (request instanceof ServletServerHttpRequest servlet) {
-            servlet.getServletRequest().setAttribute(ATTRIBUTE, true);
+        if (request instanceof ServletServerHttpRequest) {
+            ((ServletServerHttpRequest) request).getServletRequest().setAttribute(ATTRIBUTE, true);
         }
         return body;
     }

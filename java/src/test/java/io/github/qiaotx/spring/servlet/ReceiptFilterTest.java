@@ -1,10 +1,11 @@
-package io.github.qiaotx.spring.http;
+package io.github.qiaotx.spring.servlet;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatIllegalStateException;
 import static org.springframework.test.web.servlet.request.MockMvcRequestBuilders.post;
 import static org.springframework.test.web.servlet.setup.MockMvcBuilders.standaloneSetup;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.Receipt;
 import io.github.qiaotx.spring.receipt.Scopes;
@@ -12,13 +13,19 @@ import jakarta.servlet.Filter;
 import jakarta.servlet.FilterChain;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
+import java.io.IOException;
+import java.sql.SQLException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.seata.core.context.RootContext;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
+import org.springframework.web.bind.annotation.ExceptionHandler;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RestController;
+import org.springframework.web.servlet.mvc.method.annotation.ExceptionHandlerExceptionResolver;
 
 class ReceiptFilterTest {
     private static final String XID = "h:8091:42";
@@ -73,6 +80,58 @@ class ReceiptFilterTest {
                 .getResponse();
         assertThat(reply.isCommitted()).isTrue();
         assertThat(reply.getHeader(Receipt.HEADER)).matches("42 \\w+:0");
+    }
+
+    @RestController
+    static class Polite {
+        @PostMapping("/take")
+        String take() {
+            throw new IllegalStateException("sold out");
+        }
+
+        @PostMapping("/query")
+        String query() throws SQLException {
+            throw new SQLException(new IOException("Broken pipe"));
+        }
+
+        @ExceptionHandler
+        String explain(Exception e) {
+            return "{\"code\":500}";
+        }
+    }
+
+    @ParameterizedTest
+    @CsvSource({"/take, IllegalStateException", "/query, SQLException"})
+    void aReplyNamesTheExceptionThatItsStatusHides(String path, String exception) throws Exception {
+        Filter filter = (in, out, chain) ->
+                new ReceiptFilter().doFilterInternal((HttpServletRequest) in, (HttpServletResponse) out, chain);
+        MockHttpServletResponse reply = standaloneSetup(new Polite())
+                .setHandlerExceptionResolvers(new ThrownExceptions(), exceptionHandlers())
+                .addFilter(filter)
+                .build()
+                .perform(post(path).header("TX_XID", XID).header(Call.HEADER, XID + ";path=1."))
+                .andReturn()
+                .getResponse();
+        assertThat(reply.getStatus()).isEqualTo(200);
+        assertThat(reply.getHeader(Receipt.HEADER)).isEqualTo("42, 42 threw " + exception);
+    }
+
+    private static ExceptionHandlerExceptionResolver exceptionHandlers() {
+        ExceptionHandlerExceptionResolver resolver = new ExceptionHandlerExceptionResolver();
+        resolver.afterPropertiesSet();
+        return resolver;
+    }
+
+    @Test
+    void aHandlerKnowsWhenItsCallerGivesUp() throws Exception {
+        request.addHeader("TX_XID", XID);
+        request.addHeader(Call.HEADER, XID + ";path=1.;timeout=60000;wait=20000");
+        new ReceiptFilter()
+                .doFilterInternal(
+                        request,
+                        response,
+                        (in, out) -> assertThat(Caller.current().timeToQueue()).isBetween(1L, 20_000L));
+        assertThat(Caller.current().timeToQueue()).isEqualTo(Caller.NEVER);
     }
 
     @Test

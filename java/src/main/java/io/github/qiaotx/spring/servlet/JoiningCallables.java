@@ -1,9 +1,9 @@
-package io.github.qiaotx.spring.http;
+package io.github.qiaotx.spring.servlet;
 
 import io.github.qiaotx.spring.call.Incoming;
-import io.github.qiaotx.spring.receipt.Scopes;
+import io.github.qiaotx.spring.call.ThreadXid;
+import io.github.qiaotx.spring.support.Binding;
 import java.util.concurrent.Callable;
-import org.apache.seata.core.context.RootContext;
 import org.springframework.web.context.request.NativeWebRequest;
 import org.springframework.web.context.request.async.CallableProcessingInterceptor;
 
@@ -11,7 +11,7 @@ import org.springframework.web.context.request.async.CallableProcessingIntercept
 final class JoiningCallables implements CallableProcessingInterceptor {
     private final Incoming incoming;
     private volatile String xid;
-    private volatile Scopes.Binding binding;
+    private volatile Binding binding;
 
     JoiningCallables(Incoming incoming) {
         this.incoming = incoming;
@@ -20,13 +20,13 @@ final class JoiningCallables implements CallableProcessingInterceptor {
     /** It runs on the controller's thread, which has no XID if the application has left the transaction. */
     @Override
     public <T> void beforeConcurrentHandling(NativeWebRequest request, Callable<T> task) {
-        xid = RootContext.getXID();
+        xid = ThreadXid.get();
     }
 
     @Override
     public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
-        if (xid != null && !RootContext.inGlobalTransaction()) {
-            RootContext.bind(xid);
+        if (xid != null && ThreadXid.get() == null) {
+            ThreadXid.bind(xid);
             binding = incoming.bind();
         }
     }
@@ -36,7 +36,7 @@ final class JoiningCallables implements CallableProcessingInterceptor {
         if (binding != null) {
             binding.close();
             binding = null;
-            RootContext.unbind();
+            ThreadXid.unbind();
         }
     }
 }

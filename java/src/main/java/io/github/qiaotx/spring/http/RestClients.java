@@ -1,0 +1,23 @@
+package io.github.qiaotx.spring.http;
+
+import org.springframework.web.client.RestClient;
+
+/** The part of {@link HttpClients} that needs Spring 6.1, and is not loaded before that. */
+final class RestClients {
+    private RestClients() {}
+
+    static Object withReceipts(Object client) {
+        if (client instanceof RestClient.Builder) {
+            ((RestClient.Builder) client).requestInterceptors(ReceiptInterceptor::addTo);
+            return client;
+        }
+        // A copy of an application's own implementation, or of a mock, would lose its behaviour.
+        if (client.getClass().getName().equals("org.springframework.web.client.DefaultRestClient")) {
+            return ((RestClient) client)
+                    .mutate()
+                    .requestInterceptors(ReceiptInterceptor::addTo)
+                    .build();
+        }
+        return client;
+    }
+}

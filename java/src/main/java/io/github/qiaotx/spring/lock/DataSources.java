@@ -1,0 +1,88 @@
+package io.github.qiaotx.spring.lock;
+
+import io.github.qiaotx.spring.seata.Coordinator;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Optional;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.WeakHashMap;
+import org.apache.seata.core.model.BranchType;
+import org.apache.seata.core.model.Resource;
+import org.apache.seata.rm.DefaultResourceManager;
+import org.apache.seata.rm.datasource.DataSourceProxy;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
+
+/**
+ * Gives the lock queue to every AT data source of the process.
+ *
+ * <p>Many of Seata's proxies are no beans: dynamic-datasource and applications create them with {@code new}. But each
+ * registers with Seata's resource manager in its constructor, so they are taken from there.
+ */
+public final class DataSources {
+    private static final Logger LOG = LoggerFactory.getLogger(DataSources.class);
+
+    private static final Set<DataSourceProxy> SEEN = Collections.newSetFromMap(new WeakHashMap<>());
+    private static final Set<String> QUEUED_NAMES = new TreeSet<>();
+    private static LockQueue queue;
+    private static boolean started;
+
+    private DataSources() {}
+
+    /** Sets the longest wait for the data sources that register from now on. Zero turns the queue off for them. */
+    public static synchronized void enableQueue(Duration maxWait) {
+        queue = new LockQueue(maxWait.toMillis());
+        started = false;
+    }
+
+    /** Returns the names of the data sources that have the queue. Any that is created later logs a line of its own. */
+    public static synchronized List<String> finishStartup() {
+        addNew();
+        started = true;
+        if (Coordinator.isConnected() && !queue.available()) {
+            QUEUED_NAMES.forEach(name -> warnOff(name, "the coordinator offers no queue"));
+            return Collections.emptyList();
+        }
+        return new ArrayList<>(QUEUED_NAMES);
+    }
+
+    /** Looks for the proxies that have registered since the last call. */
+    static synchronized void addNew() {
+        if (queue == null) {
+            return;
+        }
+        for (Resource resource : DefaultResourceManager.get()
+                .getResourceManager(BranchType.AT)
+                .getManagedResources()
+                .values()) {
+            if (resource instanceof DataSourceProxy && SEEN.add((DataSourceProxy) resource)) {
+                add((DataSourceProxy) resource);
+            }
+        }
+    }
+
+    private static void add(DataSourceProxy seata) {
+        String name = withoutCredentials(seata.getResourceId());
+        Optional<String> problem =
+                queue.maxWait() == 0 ? Optional.of("qiao.lock-wait is 0") : TargetPools.addQueue(seata, queue);
+        if (problem.isPresent()) {
+            warnOff(name, problem.get());
+        } else if (QUEUED_NAMES.add(name) && started) {
+            LOG.info("The lock queue is on for {}", name);
+        }
+    }
+
+    private static void warnOff(String name, String reason) {
+        LOG.warn("The lock queue is off for {}, because {}", name, reason);
+    }
+
+    /** Removes the user and password from a JDBC URL, in the forms of MySQL, Oracle and SQL Server. */
+    static String withoutCredentials(String url) {
+        return url.replaceFirst("//.*@", "//")
+                .replaceFirst(":[^:]+/.*@", ":@")
+                .replaceAll("(?i)(user|password)=[^;,)&]*", "$1=***");
+    }
+}

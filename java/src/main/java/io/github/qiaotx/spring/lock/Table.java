@@ -1,0 +1,71 @@
+package io.github.qiaotx.spring.lock;
+
+import java.lang.reflect.Method;
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.Types;
+import java.util.List;
+import java.util.Objects;
+import java.util.Set;
+import org.apache.seata.rm.datasource.sql.struct.TableMetaCacheFactory;
+import org.apache.seata.rm.datasource.sql.struct.TableRecords;
+import org.springframework.util.ReflectionUtils;
+
+/** Seata's description of a table. It is reached by reflection, because Seata 1.7 has moved its classes. */
+final class Table {
+    private static final Method GET_CACHE = method(TableMetaCacheFactory.class, "getTableMetaCache", String.class);
+    private static final Method GET_TABLE =
+            method(GET_CACHE.getReturnType(), "getTableMeta", Connection.class, String.class, String.class);
+    private static final Class<?> META = GET_TABLE.getReturnType();
+    private static final Method NAME = method(META, "getTableName");
+    private static final Method KEY = method(META, "getPrimaryKeyOnlyName");
+    private static final Method ESCAPED_KEY = method(META, "getEscapePkNameList", String.class);
+    private static final Method COLUMN = method(META, "getColumnMeta", String.class);
+    private static final Method COLUMN_TYPE = method(COLUMN.getReturnType(), "getDataType");
+    private static final Method READ_RECORDS = method(TableRecords.class, "buildRecords", META, ResultSet.class);
+
+    private final Object meta;
+
+    Table(Object meta) {
+        this.meta = meta;
+    }
+
+    /** Takes a table from Seata's cache. Seata has loaded it by the time that it runs a locking query. */
+    static Table of(Connection connection, String name, String dbType, String resource) {
+        return new Table(invoke(GET_TABLE, invoke(GET_CACHE, null, dbType), connection, name, resource));
+    }
+
+    /** Returns the name as lock keys have it. */
+    String name() {
+        return (String) invoke(NAME, meta);
+    }
+
+    @SuppressWarnings("unchecked")
+    List<String> primaryKey() {
+        return (List<String>) invoke(KEY, meta);
+    }
+
+    @SuppressWarnings("unchecked")
+    List<String> escapedPrimaryKey(String dbType) {
+        return (List<String>) invoke(ESCAPED_KEY, meta, dbType);
+    }
+
+    boolean isInteger(String column) {
+        int type = (int) invoke(COLUMN_TYPE, invoke(COLUMN, meta, column));
+        return type == Types.TINYINT || type == Types.SMALLINT || type == Types.INTEGER || type == Types.BIGINT;
+    }
+
+    /** Returns a lock key for each row of a query for the primary key. */
+    Set<String> lockKeys(ResultSet rows) {
+        return LockKeys.of((TableRecords) invoke(READ_RECORDS, null, meta, rows));
+    }
+
+    private static Method method(Class<?> type, String name, Class<?>... parameters) {
+        return Objects.requireNonNull(
+                ReflectionUtils.findMethod(type, name, parameters), type.getName() + " has no method " + name);
+    }
+
+    private static Object invoke(Method method, Object target, Object... arguments) {
+        return ReflectionUtils.invokeMethod(method, target, arguments);
+    }
+}

@@ -1,0 +1,111 @@
+package io.github.qiaotx.spring.lock;
+
+import io.github.qiaotx.spring.call.Delays;
+import java.lang.reflect.Field;
+import java.lang.reflect.Modifier;
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.function.IntSupplier;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.apache.seata.core.context.RootContext;
+import org.apache.seata.core.model.BranchType;
+import org.apache.seata.rm.datasource.DataSourceProxy;
+import org.apache.seata.spring.annotation.datasource.SeataProxy;
+import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.beans.BeanWrapper;
+import org.springframework.beans.PropertyAccessorFactory;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Replaces the pool inside one of Seata's proxies by a wrapper whose connections queue. The application keeps its
+ * reference to Seata's proxy, wherever that is.
+ */
+final class TargetPools {
+    private static final Field TARGET = Objects.requireNonNull(
+            ReflectionUtils.findField(DataSourceProxy.class, "targetDataSource", DataSource.class),
+            "DataSourceProxy has no field targetDataSource");
+
+    /** The longest time for which the gate keeps a transaction from the pool. */
+    private static final long MAX_GATE_MILLIS = 1000;
+
+    /** Marks a wrapper. A second proxy of Seata's gets it if that is created from the first. */
+    public interface Queued {}
+
+    private TargetPools() {}
+
+    /** Adds the queue to a proxy, or returns why that is not possible. */
+    static Optional<String> addQueue(DataSourceProxy seata, LockQueue queue) {
+        DataSource pool = seata.getTargetDataSource();
+        if (pool instanceof Queued || pool instanceof SeataProxy) { // the proxy inside has the queue
+            return Optional.empty();
+        }
+        if ("sqlserver".equals(seata.getDbType())) {
+            return Optional.of("the starter does not know the locking reads of SQL Server");
+        }
+        try {
+            Optional<IntSupplier> size = sizeOf(pool);
+            if (!size.isPresent()) {
+                return Optional.of("the size of its pool is unknown: "
+                        + pool.getClass().getName()
+                        + " is no pool that the starter knows. Give Seata's DataSourceProxy the pool itself"
+                        + " (with dynamic-datasource: spring.datasource.dynamic.seata=true and"
+                        + " seata.enable-auto-data-source-proxy=false)");
+            }
+            ConnectionGate gate = new ConnectionGate(size.get());
+            RowFinder finder = new RowFinder(pool, seata.getDbType(), seata.getResourceId(), gate);
+            ReflectionUtils.makeAccessible(TARGET);
+            ReflectionUtils.setField(TARGET, seata, wrap(pool, advice(queue, finder, gate)));
+            return Optional.empty();
+        } catch (SQLException | RuntimeException e) {
+            return Optional.of("its pool could not be wrapped: " + e);
+        }
+    }
+
+    /** Finds the property of Hikari; of Druid and Tomcat; of DBCP; or of c3p0 and UCP. It may change at run time. */
+    private static Optional<IntSupplier> sizeOf(DataSource source) throws SQLException {
+        // Other wrappers are not opened, because they may route each checkout to another database.
+        boolean p6spy = source.getClass().getName().equals("com.p6spy.engine.spy.P6DataSource");
+        BeanWrapper pool =
+                PropertyAccessorFactory.forBeanPropertyAccess(p6spy ? source.unwrap(DataSource.class) : source);
+        return Stream.of("maximumPoolSize", "maxActive", "maxTotal", "maxPoolSize")
+                .filter(name -> pool.getPropertyType(name) == int.class && pool.isReadableProperty(name))
+                .findFirst()
+                .map(name -> () -> (int) pool.getPropertyValue(name));
+    }
+
+    /** Keeps the pool's class if it can, because applications cast the result of {@code getTargetDataSource}. */
+    private static Object wrap(DataSource pool, MethodInterceptor advice) {
+        ProxyFactory factory = new ProxyFactory(pool);
+        factory.addInterface(Queued.class);
+        factory.addAdvice(advice);
+        factory.setProxyTargetClass(!Modifier.isFinal(pool.getClass().getModifiers()));
+        return factory.getProxy(TargetPools.class.getClassLoader());
+    }
+
+    private static MethodInterceptor advice(LockQueue queue, RowFinder finder, ConnectionGate gate) {
+        return call -> {
+            if (!call.getMethod().getName().equals("getConnection")
+                    || call.getArguments().length == 1 // a variant of Druid's, which Seata does not call
+                    || RootContext.getBranchType() != BranchType.AT
+                    || !queue.available()) {
+                return call.proceed();
+            }
+            // Advice may proceed only once on the same invocation.
+            Action<Connection> pool = () ->
+                    (Connection) ((ProxyMethodInvocation) call).invocableClone().proceed();
+            Connection connection = gate.enter(RootContext.getXID(), patience(queue), pool);
+            return QueueingConnection.wrap(new Checkout(connection, pool), queue, finder, gate);
+        };
+    }
+
+    /** Returns how long the current thread may be kept at the gate. That is no longer than it may wait for a row. */
+    private static long patience(LockQueue queue) {
+        long allowed = Delays.callerOf(RootContext.getXID()).allowedWait(SeataPolling.millis());
+        return Math.min(Math.min(allowed, queue.maxWait()), MAX_GATE_MILLIS);
+    }
+}
