@@ -7,6 +7,7 @@ import org.apache.seata.config.ConfigurationChangeListener;
 import org.apache.seata.config.ConfigurationFactory;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
+import org.slf4j.LoggerFactory;
 
 /**
  * Keeps Seata's client from merging requests. A merged request has no head map, and is sent by a thread that knows
@@ -34,12 +35,19 @@ public final class RequestMerging {
      * the system properties, and then have no thread to send the merged requests.
      */
     public static void keepOff() {
-        Configuration configuration = ConfigurationFactory.getInstance();
-        for (String key : KEYS) {
-            Set<ConfigurationChangeListener> listeners = configuration.getConfigListeners(key);
-            if (listeners != null) {
-                new ArrayList<>(listeners).forEach(listener -> configuration.removeConfigListener(key, listener));
+        try {
+            for (String key : KEYS) {
+                removeListeners(ConfigurationFactory.getInstance(), key);
             }
+        } catch (RuntimeException e) { // Seata's view of Spring's environment has no listeners, and fails to list them
+            LoggerFactory.getLogger(RequestMerging.class).debug("Seata's configuration does not list its listeners", e);
+        }
+    }
+
+    private static void removeListeners(Configuration configuration, String key) {
+        Set<ConfigurationChangeListener> listeners = configuration.getConfigListeners(key);
+        if (listeners != null) {
+            new ArrayList<>(listeners).forEach(listener -> configuration.removeConfigListener(key, listener));
         }
     }
 
