@@ -11,8 +11,8 @@ import (
 // Safeguard is a safe default of a preset, or several of them joined with |. See Config.Preset.
 type Safeguard = preset.Safeguard
 
-// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords, SettledSagas and
-// HandledErrors, and preset 2 has all but LockedReads.
+// The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords, SettledSagas,
+// HandledErrors and TimelyConflicts, and preset 2 has all but LockedReads.
 const (
 	// CheckedCommits sets tm.Config.Checked. Seata's coordinator cannot serve it.
 	CheckedCommits = preset.CheckedCommits
@@ -65,6 +65,10 @@ const (
 	// success status, and the transaction's function still asks to commit. Calls under tm.AcceptErrors are exempt.
 	// The Java service needs Qiao's starter. Only the initiator's setting counts.
 	HandledErrors = preset.HandledErrors
+	// TimelyConflicts applies to a Dubbo provider that is called without a transaction, and begins its own. Its waits for
+	// row locks end with tm.ErrLockConflict shortly before the consumer's time-out, because Dubbo would repeat the call
+	// then, and both transactions could commit. A provider that joins its consumer's transaction always does that.
+	TimelyConflicts = preset.TimelyConflicts
 )
 
 // withPreset resolves Preset and Without, and applies what the transaction manager has settings for.

@@ -37,7 +37,8 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		if s, _ := tx.current(); !s.rollsBack() {
 			return err
 		}
-		again := n < opts.Retries && opts.retries(err)
+		// If this is a handler whose caller is about to time out, the caller would repeat the call beside the next attempt.
+		again := n < opts.Retries && opts.retries(err) && !inflight.CallerTimeoutOf(ctx).Imminent()
 		var unfinished error
 		if again {
 			unfinished = tx.awaitAttempt(ctx)

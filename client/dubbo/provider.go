@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
@@ -41,7 +40,10 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	if err != nil {
 		return &result.RPCResult{Err: refusal(next, inv, err)}
 	}
-	watch(ctx, in, next, inv)
+	deadline := consumerDeadline(ctx, next, inv)
+	watch(ctx, in, deadline, next, inv)
+	ctx, end := limitLockWaits(ctx, deadline, inv)
+	defer end()
 	sent := slices.Collect(maps.Keys(inv.Attachments()))
 	var answer result.Result
 	receipt, err := in.Run(ctx, func() error {
@@ -60,17 +62,10 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 
 // watch notices a consumer that gives up. Over dubbo it sends nothing then, so only its time-out tells. The reply of a
 // stream begins unseen, and its consumer may stop reading it.
-func watch(ctx context.Context, in *carry.Incoming, next base.Invoker, inv base.Invocation) {
-	switch protocol := next.GetURL().Protocol; {
-	case in == nil:
-	case protocol == constant.TriProtocol && !isStream(inv):
-		deadline, _ := ctx.Deadline()
+func watch(ctx context.Context, in *carry.Incoming, deadline time.Time, next base.Invoker, inv base.Invocation) {
+	cancellable := next.GetURL().Protocol == constant.TriProtocol && !isStream(inv)
+	if cancellable || !deadline.IsZero() {
 		in.Watch(ctx, deadline)
-	case protocol == constant.DubboProtocol:
-		millis, err := strconv.ParseInt(inv.GetAttachmentWithDefaultValue(constant.TimeoutKey, ""), 10, 32)
-		if err == nil && millis > 0 {
-			in.Watch(ctx, time.Now().Add(time.Duration(millis)*time.Millisecond))
-		}
 	}
 }
 

@@ -31,6 +31,7 @@ const (
 	KeptUndoRecords
 	SettledSagas
 	HandledErrors
+	TimelyConflicts
 )
 
 // presets has the safeguards of each number. A released one never changes: append a new one instead.
@@ -38,7 +39,7 @@ var presets = [...]Safeguard{
 	0,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | LockedReads | DecidedAnswers | SuccessfulCalls,
 	CheckedCommits | FinishedCalls | FreshReplies | LastingTasks | PreparedBranches | LiveInitiators | StrictWrites | CommittedReads | DecidedAnswers | SuccessfulCalls |
-		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords | SettledSagas | HandledErrors,
+		FailFast | TestedReceipts | OneCoordinator | KeptUndoRecords | SettledSagas | HandledErrors | TimelyConflicts,
 }
 
 // Numbered returns the safeguards of a preset. Number 0 has none.

@@ -19,7 +19,7 @@ func (c *Conn) autocommit(ctx context.Context, kind txstate.Kind, scope Scope, w
 	s := c.source
 	call := autocommitCall{conn: c, kind: kind, scope: scope, work: work}
 	// Our coordinator answers when it grants the rows. Others answer at once, and are polled.
-	poller := sidepool.Poller{For: "global locks", Wait: s.LockWait, Interval: s.LockPoll, Retry: c.lostToOthers}
+	poller := sidepool.Poller{For: "global locks", Wait: scope.Timeout.LimitWait(s.LockWait), Interval: s.LockPoll, Retry: c.lostToOthers}
 	err := poller.Do(ctx, func(left time.Duration) error { return call.runUntil(ctx, time.Now().Add(left)) })
 	if call.pause != nil {
 		err = call.pause.End(err)

@@ -11,10 +11,12 @@ import (
 
 func (s *Source) scope(ctx context.Context) Scope {
 	if x := wrap.XID(ctx); x != "" {
-		return Scope{XID: x, Caller: inflight.ScopeOf(ctx)}
+		return Scope{XID: x, Caller: inflight.ScopeOf(ctx), Timeout: inflight.CallerTimeoutOf(ctx)}
 	}
-	respect, set := sqlctx.GlobalLocks(ctx)
-	return Scope{LocksOnly: respect || !set && s.GlobalLocks}
+	if respect, set := sqlctx.GlobalLocks(ctx); respect || !set && s.GlobalLocks {
+		return Scope{LocksOnly: true, Timeout: inflight.CallerTimeoutOf(ctx)}
+	}
+	return Scope{}
 }
 
 // Protects reports whether work that begins with ctx is protected.

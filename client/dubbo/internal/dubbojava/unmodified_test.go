@@ -99,7 +99,7 @@ func (n *neighbours) testJavaGivesUp(t *testing.T) {
 	n.expect(t, "a retry, with the preset", refused, by.preset, call(javaHTTP, retried(write, stallOnce)), n.settle)
 	n.expect(t, "a retry, checked", reported(2), by.checked, call(javaHTTP, retried(write, stallOnce)), n.settle)
 	n.expect(t, "the commit overtakes the handler", reported(2), nil, byJava(retried(write, stallOnce)))
-	n.expect(t, "a write after the time-out", reported(2), nil, byJava(retried(stallOnce, write), n.settle))
+	n.expect(t, "a write after the time-out", committed(1), nil, byJava(retried(stallOnce, write), n.settle))
 	n.expect(t, "a write behind the handler", reported(2), nil, byJava(retried(call(n.goHTTP, write), stallOnce), n.settle))
 	n.expect(t, "a retry of a read", committed(1), by.preset, call(javaHTTP, write, retried(stallOnce)), n.settle)
 	n.expect(t, "HTTP: a fallback", reported(2), nil, byJava(optional(impatient(call(n.goHTTP, write, stall))), write))

@@ -236,8 +236,10 @@ func (a *Checker) conflict(w *decisionWait, conflict *rm.LockConflict) error {
 
 // undecided is warn where another transaction or a fault is in the way, so that a retry can succeed. Under DecidedAnswers
 // the statement fails instead. It does not for rows that cannot be read again, which may be so each time.
+// It always fails after a wait that was shortened for the caller, so that a short time-out causes no more undecided answers.
 func (a *Checker) undecided(ctx context.Context, d *dependency, reason error) error {
-	if reason == nil || !a.conn.Source.DecidedAnswers || errors.Is(reason, errNoReader) {
+	strict := a.conn.Source.DecidedAnswers || errors.Is(reason, errCallerTimesOut)
+	if reason == nil || !strict || errors.Is(reason, errNoReader) {
 		return a.warn(ctx, d, reason)
 	}
 	if !errors.Is(reason, rm.ErrLockConflict) {

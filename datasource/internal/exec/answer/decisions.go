@@ -143,6 +143,9 @@ func (w *decisionWait) passUpdaters(ctx context.Context) {
 	}
 }
 
+// errCallerTimesOut marks a wait that was shortened for the time-out of the handler's caller.
+var errCallerTimesOut = errors.New("its wait has ended early, because the caller is about to time out")
+
 // await polls until the rows are free, or until a deadlock. It takes at most limit, and at most forRollback once their
 // holder rolls back. idle means that the connection has no transaction open.
 func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Duration, idle bool) error {
@@ -151,12 +154,19 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 	if w.cursor == 0 { // this coordinator sees no deadlock, so those who wait for the caller must be the last to give up
 		limit /= 2
 	}
-	end := time.Now().Add(withinDeadline(ctx, limit))
+	wait := withinDeadline(ctx, limit)
+	allowed := w.step.State.Scope().Timeout.LimitWait(wait)
+	began := time.Now()
+	end := began.Add(allowed)
 	waitCtx, p := rowlock.StartPause(ctx, w.step.Session, poolwatch.Waiter{XID: w.step.State.Scope().XID, Optional: true}, w.locks.String(), idle)
 	w.waited = true
 	for n := 0; w.holder() != nil && !w.holder().Deadlock; n++ {
 		if w.holderRollsBack() {
 			end = slices.MinFunc([]time.Time{end, time.Now().Add(forRollback)}, time.Time.Compare)
+		}
+		if allowed < wait && time.Since(began) >= allowed {
+			w.obstacle = fmt.Errorf("%w: %w", errCallerTimesOut, w.obstacle)
+			break
 		}
 		if !time.Now().Before(end) || w.waitedInVain(ctx) {
 			w.obstacle = fmt.Errorf("its wait has run out: %w", w.obstacle)
@@ -167,7 +177,8 @@ func (w *decisionWait) await(ctx context.Context, limit, forRollback time.Durati
 		}
 		w.ask(waitCtx)
 	}
-	if holder := w.holder(); holder != nil && (holder.Deadlock || !holder.FailFast && limit > source.HoldWait) {
+	cutShort := errors.Is(w.obstacle, errCallerTimesOut) // the holder need not be slow
+	if holder := w.holder(); holder != nil && !cutShort && (holder.Deadlock || !holder.FailFast && limit > source.HoldWait) {
 		w.slow.add(owner, holder.Holder)
 	}
 	_ = p.End(nil)

@@ -184,7 +184,7 @@ func (q *Query) awaitHolders(ctx context.Context, r *reading, idle bool) error {
 		return nil
 	}
 	source := q.conn.Source
-	limit := q.waitLimit()
+	limit := q.state.Scope().Timeout.LimitWait(q.waitLimit())
 	blocksHolder := !idle && q.keepsLocks()
 	if blocksHolder {
 		limit = min(limit, rollbackWait)

@@ -82,6 +82,11 @@ func (l *Locker) Owner(ctx context.Context) string {
 
 func (l *Locker) xid() string { return l.tx.Scope().XID }
 
+// limitWait shortens a wait that would outlast the time-out of the handler's caller.
+func (l *Locker) limitWait(wait time.Duration) time.Duration {
+	return l.tx.Scope().Timeout.LimitWait(wait)
+}
+
 // holder returns the request key, and draws one if there is none.
 func (l *Locker) holder() string {
 	if l.requestKey == "" {

@@ -119,7 +119,7 @@ func (l *Locker) askUnderLock(ctx context.Context, x string, keys lockkey.Set, a
 		return err
 	}
 	return sidepool.Poller{
-		For: "global locks, with local locks held", Wait: l.source.HoldWait, Interval: l.source.LockPoll,
+		For: "global locks, with local locks held", Wait: l.limitWait(l.source.HoldWait), Interval: l.source.LockPoll,
 		Retry: func(err error) bool {
 			conflict, ok := errors.AsType[*rm.LockConflict](err)
 			return ok && !conflict.FailFast

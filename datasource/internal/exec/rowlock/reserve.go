@@ -16,7 +16,7 @@ import (
 
 // StartStatement begins the wait of a statement. st is nil for several statements.
 func (l *Locker) StartStatement(st *sqlparse.Statement) {
-	l.deadline = time.Now().Add(l.source.QueueWait)
+	l.deadline = time.Now().Add(l.limitWait(l.source.QueueWait))
 	l.queues = false
 	l.plan = nil
 	noWait := st != nil && st.Kind == sqlparse.SelectForUpdate && st.Lock.Wait == sqlparse.NoWait

@@ -13,6 +13,8 @@ type Scope struct {
 	// branch: before it commits, it asks whether its rows are free. No branch can register them in between, because it
 	// would have to change them first.
 	LocksOnly bool
+	// Timeout limits the waits for global locks of protected work. It may be nil.
+	Timeout *inflight.CallerTimeout
 }
 
 // Protected reports whether statements must go through the executor.

@@ -1,0 +1,50 @@
+package dubbo
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"dubbo.apache.org/dubbo-go/v3/common/constant"
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/protocol/xid"
+)
+
+// ErrCallerTimedOut is the error of a provider's first write in its consumer's transaction, if the consumer has already
+// timed out. The consumer may have repeated the call by then, so the write would be a duplicate.
+var ErrCallerTimedOut = inflight.ErrCallerTimedOut
+
+// consumerDeadline returns when the consumer of a unary call times out, or the zero time if that is unknown.
+func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocation) (deadline time.Time) {
+	switch protocol := next.GetURL().Protocol; {
+	case protocol == constant.TriProtocol && !isStream(inv):
+		deadline, _ = ctx.Deadline()
+	case protocol == constant.DubboProtocol:
+		millis, err := strconv.ParseInt(inv.GetAttachmentWithDefaultValue(constant.TimeoutKey, ""), 10, 32)
+		if err == nil && millis > 0 {
+			deadline = time.Now().Add(time.Duration(millis) * time.Millisecond)
+		}
+	}
+	return deadline
+}
+
+// limitLockWaits makes the handler's waits for row locks end before the consumer's deadline. Call end after the handler.
+//
+// A call without a transaction may start a long job whose consumer ignores its time-out. It looks like any other call,
+// so its waits are limited only under the safeguard TimelyConflicts.
+func limitLockWaits(ctx context.Context, deadline time.Time, inv base.Invocation) (_ context.Context, end func()) {
+	applies := xid.FromContext(ctx) != "" || xid.Owner(ctx) == "" && preset.OfProcess().Has(preset.TimelyConflicts)
+	if deadline.IsZero() || !applies || isAsynchronous(inv) {
+		return ctx, func() {}
+	}
+	return inflight.WithCallerTimeout(ctx, deadline)
+}
+
+// isAsynchronous reports whether the consumer says that it does not wait for the reply. dubbo-go hides the protocol's
+// own flag for one-way calls from filters, so only attachments tell.
+func isAsynchronous(inv base.Invocation) bool {
+	return inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" || inv.GetAttachmentWithDefaultValue("return", "") == "false"
+}

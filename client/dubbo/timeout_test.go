@@ -1,0 +1,257 @@
+package dubbo_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"dubbo.apache.org/dubbo-go/v3/client"
+	"dubbo.apache.org/dubbo-go/v3/common"
+	"dubbo.apache.org/dubbo-go/v3/common/extension"
+	"dubbo.apache.org/dubbo-go/v3/protocol/base"
+	"dubbo.apache.org/dubbo-go/v3/protocol/invocation"
+	"dubbo.apache.org/dubbo-go/v3/protocol/result"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	qiao "github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/client/dubbo"
+	"github.com/qiao-tx/qiao/client/internal/carrytest"
+	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/servertest"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+// patientStock is a service whose statements would wait for rows for longer than a test lasts.
+type patientStock struct {
+	t *testing.T
+	*qiao.Client
+	db *sql.DB
+}
+
+func newPatientStock(t *testing.T, cfg qiao.Config) *patientStock {
+	cfg.Addresses, cfg.ApplicationID = []string{servertest.Start(t)}, "stock"
+	c, err := qiao.Open(t.Context(), cfg)
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, c.Close(context.Background())) })
+	dsn := testenv.SQLite(t)
+	plain, err := sql.Open("sqlite", dsn)
+	require.NoError(t, err)
+	defer plain.Close()
+	require.NoError(t, datasource.CreateUndoTable(t.Context(), plain, datasource.SQLite))
+	for _, statement := range stockDDL() {
+		_, err := plain.Exec(statement)
+		require.NoError(t, err)
+	}
+	db, err := datasource.Open(t.Context(), c.RM(), datasource.Config{Driver: "sqlite", DSN: dsn, LockWait: time.Hour})
+	require.NoError(t, err)
+	t.Cleanup(func() { assert.NoError(t, db.Close()) })
+	return &patientStock{t, c, db}
+}
+
+func (s *patientStock) take(ctx context.Context) error {
+	_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n - 1 WHERE item = 'hat'")
+	return err
+}
+
+func (s *patientStock) left() (n int) {
+	require.NoError(s.t, s.db.QueryRow("SELECT n FROM stock").Scan(&n))
+	return n
+}
+
+func (s *patientStock) begin() (context.Context, *tm.Tx) {
+	tx, err := s.TM().Begin(s.t.Context(), tm.Options{Timeout: time.Hour})
+	require.NoError(s.t, err)
+	s.t.Cleanup(func() { _ = tx.Rollback(context.Background()) })
+	return xid.NewContext(s.t.Context(), tx.XID()), tx
+}
+
+// hold takes one item in a transaction that stays open.
+func (s *patientStock) hold() *tm.Tx {
+	ctx, tx := s.begin()
+	require.NoError(s.t, s.take(ctx))
+	return tx
+}
+
+type handlerInvoker struct {
+	base.Invoker
+	handle carrytest.Func
+	err    error
+}
+
+func (h *handlerInvoker) Invoke(ctx context.Context, _ base.Invocation) result.Result {
+	h.err = h.handle(ctx)
+	return &result.RPCResult{Err: h.err}
+}
+
+var errStillWaiting = errors.New("the handler kept waiting long after the time-out")
+
+// provide passes a request through the provider's filter, and returns the handler's error.
+func provide(ctx context.Context, t *testing.T, protocol string, attachments map[string]any, handle carrytest.Func) error {
+	url, err := common.NewURL(protocol + "://127.0.0.1:1/stock")
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(callTimeout/3, cancel)
+	next := &handlerInvoker{Invoker: base.NewBaseInvoker(url), handle: handle}
+	provider, _ := extension.GetFilter(dubbo.ProviderFilter)
+	provider.Invoke(ctx, next, invocation.NewRPCInvocation("Take", nil, attachments))
+	if !watchdog.Stop() {
+		return errStillWaiting
+	}
+	return next.err
+}
+
+// assertConflict makes a request that must end with a lock conflict. A busy machine can delay the handler beyond the
+// time-out, where other rules apply, so the request is repeated after another result.
+func assertConflict(t *testing.T, name string, request func() error) {
+	t.Helper()
+	err := request()
+	for i := 0; i < 2 && !errors.Is(err, tm.ErrLockConflict); i++ {
+		t.Logf("%s: %v; trying again", name, err)
+		err = request()
+	}
+	assert.ErrorIs(t, err, tm.ErrLockConflict, name)
+}
+
+// withDeadline reports a deadline, but does not end then. So only the filter can end a wait.
+type withDeadline struct {
+	context.Context
+	at time.Time
+}
+
+func (c withDeadline) Deadline() (time.Time, bool) { return c.at, true }
+
+// awaitTimeout returns once the consumer's time-out of 1 ms has passed.
+func awaitTimeout() { time.Sleep(2 * time.Millisecond) }
+
+// The consumer times out, falls back and commits. Its abandoned attempt must not write when the row becomes free.
+func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
+	onEachTransport(t, func(t *testing.T, p transport) {
+		s := newPatientStock(t, qiao.Config{})
+		holder := s.hold()
+		attempts := make(chan error, 1)
+		remote := p.dial(t, p.serve(t, &Runner{func(ctx context.Context) error {
+			err := s.take(ctx)
+			attempts <- err
+			return err
+		}}, nil))
+		ctx, buyer := s.begin()
+		ctx, cancel := context.WithTimeout(ctx, time.Second) // for Triple, which ignores the option
+		defer cancel()
+		var reply string
+		require.Error(t, remote.conn.CallUnary(ctx, []any{"word"}, &reply, "Run", client.WithCallRequestTimeout(time.Second)))
+		require.NoError(t, holder.Commit(t.Context()))
+		assert.Error(t, <-attempts)
+		require.NoError(t, buyer.Commit(t.Context()))
+		assert.Equal(t, 9, s.left())
+	})
+}
+
+func TestLockWaitsEndBeforeTheConsumersTimeout(t *testing.T) {
+	for _, preset := range []int{0, 1, 2} {
+		s := newPatientStock(t, qiao.Config{Preset: preset})
+		s.hold()
+		statements := map[string]carrytest.Func{
+			"autocommit": s.take,
+			"a local transaction": func(ctx context.Context) error {
+				tx, err := s.db.BeginTx(ctx, nil)
+				require.NoError(t, err)
+				defer tx.Rollback()
+				if _, err := tx.Exec("UPDATE stock SET n = n - 1 WHERE item = 'hat'"); err != nil {
+					return err
+				}
+				return tx.Commit()
+			},
+			"a condition that misses the held row": func(ctx context.Context) error {
+				_, err := s.db.ExecContext(ctx, "UPDATE stock SET n = n - 10 WHERE item = 'hat' AND n >= 10")
+				return err
+			},
+		}
+		if preset > 0 {
+			statements["a query"] = func(ctx context.Context) error {
+				return s.db.QueryRowContext(ctx, "SELECT n FROM stock WHERE item = 'hat'").Scan(new(int))
+			}
+		}
+		for name, statement := range statements {
+			assertConflict(t, fmt.Sprint(name, ", preset ", preset), func() error {
+				_, buyer := s.begin()
+				return provide(t.Context(), t, "dubbo", map[string]any{xid.Key: buyer.XID(), "timeout": "1000"}, statement)
+			})
+		}
+		assertConflict(t, "over Triple", func() error {
+			_, buyer := s.begin()
+			return provide(withDeadline{t.Context(), time.Now().Add(time.Second)}, t, "tri", map[string]any{xid.Key: buyer.XID()}, s.take)
+		})
+	}
+}
+
+func TestAnAttemptDoesNotBeginToWriteAfterTheTimeout(t *testing.T) {
+	s := newPatientStock(t, qiao.Config{})
+	attempt := func(more map[string]any, before carrytest.Func) error {
+		_, buyer := s.begin()
+		more[xid.Key] = buyer.XID()
+		more["timeout"] = "1"
+		err := provide(t.Context(), t, "dubbo", more, func(ctx context.Context) error {
+			require.NoError(t, before(ctx))
+			awaitTimeout()
+			return s.take(ctx)
+		})
+		require.NoError(t, buyer.Commit(t.Context()))
+		return err
+	}
+	nothing := func(context.Context) error { return nil }
+	require.ErrorIs(t, attempt(map[string]any{}, nothing), dubbo.ErrCallerTimedOut)
+	assert.Equal(t, 10, s.left())
+
+	assert.NoError(t, attempt(map[string]any{"async": "true"}, nothing), "a one-way call")
+	assert.NoError(t, attempt(map[string]any{}, func(ctx context.Context) error {
+		inflight.ScopeOf(ctx).Registered()
+		return nil
+	}), "after a branch")
+	assert.NoError(t, attempt(map[string]any{}, func(ctx context.Context) error {
+		_, call := carry.Send(ctx, "points/add", nil)
+		return call.Done(nil)
+	}), "after a call")
+	assert.Equal(t, 7, s.left())
+}
+
+func TestAProviderThatBeginsTheTransaction(t *testing.T) {
+	purchase := func(s *patientStock) carrytest.Func {
+		return func(ctx context.Context) error { return s.TM().Run(ctx, tm.Options{Retries: 1000}, s.take) }
+	}
+	// outwaits frees the row only after the consumer has timed out.
+	outwaits := func(t *testing.T, s *patientStock, timeout string, handle carrytest.Func) {
+		holder := s.hold()
+		committed := make(chan error, 1)
+		time.AfterFunc(300*time.Millisecond, func() { committed <- holder.Commit(t.Context()) })
+		err := provide(t.Context(), t, "dubbo", map[string]any{"timeout": timeout}, handle)
+		require.NoError(t, errors.Join(err, <-committed))
+		assert.Equal(t, 8, s.left())
+	}
+	t.Run("fails in time under preset 2", func(t *testing.T) {
+		s := newPatientStock(t, qiao.Config{Preset: 2})
+		s.hold()
+		assertConflict(t, "with retries", func() error {
+			return provide(t.Context(), t, "dubbo", map[string]any{"timeout": "2000"}, purchase(s))
+		})
+	})
+	t.Run("keeps waiting under preset 1", func(t *testing.T) {
+		s := newPatientStock(t, qiao.Config{Preset: 1})
+		outwaits(t, s, "100", func(ctx context.Context) error { return s.TM().Run(ctx, tm.Options{}, s.take) })
+	})
+	t.Run("a long job goes on after the time-out", func(t *testing.T) {
+		s := newPatientStock(t, qiao.Config{Preset: 2})
+		outwaits(t, s, "1", func(ctx context.Context) error {
+			awaitTimeout()
+			return s.TM().Run(ctx, tm.Options{}, s.take)
+		})
+	})
+}

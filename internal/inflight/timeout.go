@@ -1,0 +1,80 @@
+package inflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+)
+
+// maxReplyMargin caps the time that a handler keeps for its reply after a wait for row locks.
+const maxReplyMargin = 250 * time.Millisecond
+
+// ErrCallerTimedOut refuses the first branch of a handler whose caller has already timed out.
+var ErrCallerTimedOut = errors.New("the caller has timed out and may have repeated the call, so this attempt must not write")
+
+// CallerTimeout is the time-out of a running handler's caller. A caller such as Dubbo repeats a call that times out, but
+// not one that fails. So the handler should rather fail with a lock conflict than still wait for rows at the time-out.
+// A nil *CallerTimeout limits nothing.
+type CallerTimeout struct {
+	timeout time.Duration
+	// deadline is when the caller gives up, and waitEnd is when waits for row locks end.
+	deadline, waitEnd time.Time
+	// scope is the handler's, or nil if the call has no transaction.
+	scope *Scope
+	// ended is set when the handler has returned. Goroutines that outlive it are not limited.
+	ended atomic.Bool
+}
+
+type callerTimeoutKey struct{}
+
+// WithCallerTimeout returns the context for a handler whose caller gives up at the deadline. It does not cancel that
+// context. Call end when the handler has returned.
+func WithCallerTimeout(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
+	timeout := time.Until(deadline)
+	margin := min(max(timeout/5, 0), maxReplyMargin)
+	t := &CallerTimeout{timeout: timeout, deadline: deadline, waitEnd: deadline.Add(-margin), scope: ScopeOf(ctx)}
+	return context.WithValue(ctx, callerTimeoutKey{}, t), func() { t.ended.Store(true) }
+}
+
+// CallerTimeoutOf returns the time-out that WithCallerTimeout has put into ctx, or nil.
+func CallerTimeoutOf(ctx context.Context) *CallerTimeout {
+	t, _ := ctx.Value(callerTimeoutKey{}).(*CallerTimeout)
+	return t
+}
+
+// LimitWait shortens a wait for global row locks that begins now, so that it ends shortly before the caller's time-out.
+// Once the time-out has passed, a failure can no longer prevent a retry, so later waits keep their length.
+func (t *CallerTimeout) LimitWait(wait time.Duration) time.Duration {
+	if !t.callerWaits() {
+		return wait
+	}
+	return min(wait, max(time.Until(t.waitEnd), 0).Truncate(time.Millisecond))
+}
+
+// Imminent reports whether the caller still waits, but only long enough for the reply.
+func (t *CallerTimeout) Imminent() bool {
+	// A wait may end a little early, because polling skips an interval that does not fit.
+	return t.callerWaits() && time.Until(t.waitEnd) < t.deadline.Sub(t.waitEnd)
+}
+
+func (t *CallerTimeout) callerWaits() bool {
+	return t != nil && !t.ended.Load() && time.Now().Before(t.deadline)
+}
+
+// AdmitBranch returns ErrCallerTimedOut if the caller has timed out, and the handler has neither registered a branch of
+// transaction xid nor made a call. A handler that has done part of its work may finish it, because the retry of an
+// idempotent service may count on that.
+func (t *CallerTimeout) AdmitBranch(xid string) error {
+	if t == nil || t.scope == nil || t.scope.call.XID != xid || t.ended.Load() || time.Now().Before(t.deadline) {
+		return nil
+	}
+	s := t.scope
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.branches > 0 || len(s.calls) > 0 || s.handedOn {
+		return nil
+	}
+	return fmt.Errorf("%w (its time-out was %v)", ErrCallerTimedOut, max(t.timeout, 0).Round(time.Millisecond))
+}
