@@ -33,6 +33,11 @@ type window struct {
 
 // Log writes a line unless the limit is reached. Its count includes the hazards that got no line since the last one.
 func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Counted, attrs ...any) {
+	l.LogFor(ctx, to, now, h, ext.ClientGo, attrs...)
+}
+
+// LogFor is Log with the remedy in the terms of a kind of client.
+func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h Counted, client ext.ClientKind, attrs ...any) {
 	if n := l.admit(now, h); n > 0 {
 		message := "hazard: a transaction may not be atomic"
 		switch h.Kind {
@@ -41,7 +46,7 @@ func (l *Limiter) Log(ctx context.Context, to *slog.Logger, now time.Time, h Cou
 		case ext.HazardUndecided:
 			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
-		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.Remedy(), "count", n}, attrs...)
+		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.RemedyFor(client), "count", n}, attrs...)
 		for _, fact := range [][2]string{{"business_key", h.BusinessKey}, {"service", h.Service}, {"call", h.Call}, {"table", h.Table}} {
 			if fact[1] != "" {
 				line = append(line, fact[0], fact[1])

@@ -221,6 +221,7 @@ func startServer(ctx context.Context, cfg config.Config, logger *slog.Logger, li
 		served: make(chan error, len(listeners)), origin: with.Origin, configured: with.Warnings, callbacks: callbacks,
 		hazards: hazards.New(logger, time.Now),
 	}
+	s.hazards.WordRemediesFor(s.peers.ClientKindOf)
 	s.inForce.Store(&Change{cfg, with.Origin})
 	machine := machineOf(&cfg)
 	s.machine.Store(&machine)

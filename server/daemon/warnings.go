@@ -134,7 +134,7 @@ func namesakeNotice(n peers.Namesakes) operator.Warning {
 		Found: fmt.Sprintf("%s seems to be the name of two databases, one used by %s and one by %s: "+
 			"their rows with equal keys lock each other, and phase two may reach the wrong database",
 			protocol.HideCredentials(n.Name), n.Applications[0], n.Applications[1]),
-		Remedy: "give each database a name of its own by datasource.Config.ResourceID, after its open transactions have ended. " +
+		Remedy: "give each database a name of its own, in Go by datasource.Config.ResourceID and in Java by the address in its JDBC URL, after its open transactions have ended. " +
 			"If it is one database, a proxy sends these services' queries to different servers",
 	}
 }

@@ -188,7 +188,11 @@ func (s *session) registerTM(r rpc.Request, m *protocol.RegisterTM) {
 		s.reply(r, &protocol.RegisterTMResult{Result: failed(err), Version: protocol.SeataVersion}, welcome(r, ext.Extended, err.Error()))
 		return
 	}
-	qiao := ext.ParseHello(r.Head).Capabilities.GoSDK()
+	can := ext.ParseHello(r.Head).Capabilities
+	if can.Has(ext.SeataUndo) { // Java's transaction manager has a connection of its own, with no RegisterRM
+		s.channel.SetCapabilities(can)
+	}
+	qiao := can.GoSDK()
 	if err := s.channel.RegisterTM(&m.Identity, qiao); err != nil {
 		return // the connection has ended
 	}

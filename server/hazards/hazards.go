@@ -30,6 +30,8 @@ type Recorder struct {
 	limit hazard.Limiter
 	// observer may be nil.
 	observer func(application string, h ext.Hazard)
+	// clientKindOf may be nil.
+	clientKindOf func(application string) ext.ClientKind
 
 	mu     sync.Mutex
 	totals map[ext.HazardKind]uint64
@@ -44,6 +46,21 @@ func New(log *slog.Logger, now func() time.Time) *Recorder {
 // Observe passes each example on to f, which must not block. Call it before the first Add.
 func (r *Recorder) Observe(f func(application string, h ext.Hazard)) { r.observer = f }
 
+// WordRemediesFor makes remedies use the terms of the kind of client that f returns for an application. Call it before
+// the first Add.
+func (r *Recorder) WordRemediesFor(f func(application string) ext.ClientKind) { r.clientKindOf = f }
+
+// addressee returns the kind of client of the service that has to act on the remedy.
+func (r *Recorder) addressee(application string, h ext.Hazard) ext.ClientKind {
+	if r.clientKindOf == nil {
+		return ""
+	}
+	if h.Kind == ext.HazardLateWrite { // the writer has to change, not the initiator
+		application = cmp.Or(h.Service, application)
+	}
+	return r.clientKindOf(application)
+}
+
 // Add records count hazards, of which h is an example.
 func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	if h.Kind.Remedy() == "" { // clients must not be able to add labels to the metric
@@ -52,8 +69,10 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 	h, application = hazard.Clip(h), clip.Ellipsis(application, maxName)
 	now := r.now().UTC()
 	timelineOnly := h.Kind == ext.HazardUnverifiedCall // healthy systems with Java services report these all the time
+	var client ext.ClientKind
 	if !timelineOnly {
-		r.limit.Log(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, "application", application)
+		client = r.addressee(application, h)
+		r.limit.LogFor(context.Background(), r.log, now, hazard.Counted{Hazard: h, Count: count}, client, "application", application)
 	}
 	if r.observer != nil {
 		r.observer(application, h)
@@ -67,7 +86,7 @@ func (r *Recorder) Add(application string, h ext.Hazard, count int) {
 		return
 	}
 	r.recent = Merge(r.recent, operator.Hazards{
-		Kind: string(h.Kind), Count: uint64(count), Since: now, Remedy: h.Kind.Remedy(),
+		Kind: string(h.Kind), Count: uint64(count), Since: now, Remedy: h.Kind.RemedyFor(client), Client: string(client),
 		Examples: []operator.Hazard{{
 			At: now, Application: application, XID: h.XID, Cause: h.Cause,
 			HazardSubject: operator.HazardSubject{Key: h.BusinessKey, Service: h.Service, Call: h.Call, Table: h.Table, Branch: h.Branch},
@@ -104,9 +123,16 @@ func Merge(all []operator.Hazards, more ...operator.Hazards) []operator.Hazards 
 	for _, h := range more {
 		i, found := slices.BinarySearchFunc(all, h.Kind, func(h operator.Hazards, kind string) int { return cmp.Compare(h.Kind, kind) })
 		if !found {
-			all = slices.Insert(all, i, operator.Hazards{Kind: h.Kind, Since: h.Since, Harmless: ext.HazardKind(h.Kind).Harmless(), Remedy: h.Remedy})
+			all = slices.Insert(all, i, operator.Hazards{
+				Kind: h.Kind, Since: h.Since, Harmless: ext.HazardKind(h.Kind).Harmless(), Remedy: h.Remedy, Client: h.Client,
+			})
 		}
 		sum := &all[i]
+		if sum.Client != h.Client {
+			client := ext.ClientKind(sum.Client).With(ext.ClientKind(h.Client))
+			sum.Client = string(client)
+			sum.Remedy = cmp.Or(ext.HazardKind(h.Kind).RemedyFor(client), sum.Remedy) // a newer node may know more kinds
+		}
 		sum.Count, sum.Active = sum.Count+h.Count, sum.Active || h.Active
 		if h.Since.Before(sum.Since) {
 			sum.Since = h.Since

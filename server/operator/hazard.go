@@ -13,6 +13,9 @@ type Hazards struct {
 	// Harmless means that they are refusals, which leave nothing to repair.
 	Harmless bool   `json:"harmless,omitempty"`
 	Remedy   string `json:"remedy"`
+	// Client is the kind of client for which Remedy is worded: "go", "starter" for Java with Qiao's starter, or "seata" for
+	// Java without it. It is absent if the kind is unknown or mixed.
+	Client string `json:"client,omitempty"`
 	// Examples are the latest of the last day, the newest first.
 	Examples []Hazard `json:"examples"`
 }

@@ -44,3 +44,34 @@ func leaveToGo(java *Channel, answer protocol.Message) protocol.Message {
 	retry.Message = strings.TrimSpace(fmt.Sprintf("%s. %s did not apply the undo record, %s. %s", waitsForGo, java.Identity().ClientID, why, result.Message))
 	return &retry
 }
+
+// ClientKindOf returns the kind of client that the connected processes of an application use, so that advice can be
+// given in its terms. The kind is empty if none is connected.
+func (r *Registry) ClientKindOf(application string) (kind ext.ClientKind) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	first := true
+	for c := range r.channels {
+		switch {
+		case c.Identity().ApplicationID != application:
+		case first:
+			kind, first = c.clientKind(), false
+		default:
+			kind = kind.With(c.clientKind())
+		}
+	}
+	return kind
+}
+
+// clientKind is empty for seata-go, and for a client of an older node. The caller holds the lock.
+func (c *Channel) clientKind() ext.ClientKind {
+	switch can := c.Capabilities(); {
+	case can.Has(ext.SeataUndo):
+		return ext.ClientStarter
+	case can.GoSDK() || c.Identity().Qiao:
+		return ext.ClientGo
+	case c.unnamed || c.node != "" && !can.Has(ext.Listed):
+		return ""
+	}
+	return ext.ClientSeata
+}

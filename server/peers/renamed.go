@@ -38,7 +38,7 @@ func (r *Registry) renamed(resource, clientID string) (text string) {
 		return text
 	}
 	slices.Sort(names)
-	return text + fmt.Sprintf("; %s is connected and serves %s: if that is the same resource under another name, let it have the old name, as by datasource.Config.ResourceID",
+	return text + fmt.Sprintf("; %s is connected and serves %s: if that is the same resource under another name, let it have the old name, as by datasource.Config.ResourceID in Go or the JDBC URL in Java",
 		application, strings.Join(names[:min(len(names), maxNames)], ", "))
 }
 

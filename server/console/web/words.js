@@ -2,7 +2,7 @@
 
 import { consequences } from "./words/consequences.js";
 import { en } from "./words/en.js";
-import { remedies } from "./words/hazards.js";
+import { remedyFor } from "./words/hazards.js";
 import { errorInChinese, inChinese } from "./words/reasons.js";
 import { zh } from "./words/zh.js";
 
@@ -81,9 +81,9 @@ export const hazardKinds = Object.keys(remedies);
 
 /**
  * What to do about hazards, in the language of the page.
- * @param {{ kind: string, remedy: string }} found
+ * @param {{ kind: string, remedy: string, client?: string }} found
  */
-export const hazardRemedy = (found) => (current === "zh" && remedies[found.kind]) || found.remedy;
+export const hazardRemedy = (found) => (current === "zh" && remedyFor(found.kind, found.client)) || found.remedy;
 
 /**
  * What this browser remembers, if it may remember anything.

@@ -74,6 +74,7 @@ func start(ctx context.Context, log io.Writer, listener net.Listener, hooks Hook
 	logger := slog.New(slog.NewTextHandler(log, nil))
 	registry := peers.New(logger)
 	reported := hazards.New(logger, time.Now)
+	reported.WordRemediesFor(registry.ClientKindOf)
 	s := &Server{Address: listener.Addr().String(), store: memory.New(), served: make(chan error, 1)}
 	s.stopOnce = sync.OnceValue(s.stop)
 	cfg := coordinator.Config{

@@ -166,8 +166,8 @@ export const causes = {
     " 似乎是两个数据库的名称，一个由 {First} 使用，另一个由 {Second} 使用：",
   "their rows with equal keys lock each other, and phase two may reach the wrong database":
     "两者中键相同的行会相互锁定，而且二阶段可能到达错误的数据库",
-  "give each database a name of its own by datasource.Config.ResourceID, after its open transactions have ended. ":
-    "请在未结束的事务结束之后，用 datasource.Config.ResourceID 为每个数据库指定各自的名称。",
+  "give each database a name of its own, in Go by datasource.Config.ResourceID and in Java by the address in its JDBC URL, after its open transactions have ended. ":
+    "请在未结束的事务结束之后，为每个数据库指定各自的名称：Go 用 datasource.Config.ResourceID，Java 用 JDBC URL 中的地址。",
   "If it is one database, a proxy sends these services' queries to different servers":
     "如果它们其实是同一个数据库，则是代理把这些服务的查询发到了不同的服务器",
   "the settings have changed, and this server could not start with them: ": "配置已更改，本服务器无法用新配置启动：",

@@ -23,3 +23,35 @@ export const remedies = {
   "failed-xa-branch": "除非该服务是有意回滚该分支，否则它的工作已丢失：请在数据库日志中查找失败的 PREPARE，并重做该工作；client.Config.Preset 和设置 xa-failure-rolls-back 会拒绝这种情况。",
   "other": "请查看该应用的日志：它的 SDK 比本服务器新。",
 };
+
+// The Java wordings of protocol/ext/javaremedy.go: the part of a remedy that names the Go SDK, its replacement, and
+// whether that needs the starter.
+
+/** @type {Record<string, [string, string, boolean]>} */
+const javaWordings = {
+  "orphan-branch": ["设置 tm.Config.Checked", "设置 qiao.checked=true", true],
+  "lost-xid": ["让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID", "让每个代理都传递 TX_XID（nginx：underscores_in_headers on）", false],
+  "late-write": ["或用 tm.Go 启动它们", "并等待执行写入的线程和异步调用", false],
+  "early-reply": ["用 tm.Go 启动承诺的工作；如果它不属于该事务，请用 tm.Suspend 返回的 context 发起调用", "在响应之前完成承诺的工作；如果它不属于该事务，请在 Propagation.NOT_SUPPORTED 下发起调用", false],
+  "already-undone": ["使用 datasource.WithGlobalLocks", "使用 @GlobalLock", false],
+  "two-names": ["使用相同的 ResourceID", "在 JDBC URL 中使用相同的主机、端口和数据库", false],
+  "running-call": ["请等待调用结束、取消调用，或用 tm.Go 启动它；client.Config.Preset 会拒绝这种情况", "请在方法返回之前等待异步调用结束", false],
+  "stored-reply": ["client.Config.Preset 会拒绝这种情况", "或者为每次尝试使用新的幂等键", false],
+  "failed-xa-branch": ["client.Config.Preset 和设置 xa-failure-rolls-back 会拒绝这种情况", "协调器的设置 xa-failure-rolls-back 和 qiao.checked=true 都会拒绝这种情况", true],
+  "unverified-call": ["调用第三方请使用 tm.Suspend 的 context", "请在 Propagation.NOT_SUPPORTED 下调用第三方", false],
+  "hidden-error": ["返回错误；如果该错误在预期之内，请用 tm.AcceptErrors 发起调用。预设 2 会拒绝这种情况", "抛出异常；如果该错误在预期之内，请在 Qiao.acceptErrors(() -> …) 中发起调用。qiao.refuse-hidden-errors=true 会拒绝这种情况", true],
+};
+
+/**
+ * The Chinese remedy in the terms of a kind of client. For an unknown kind it has the wordings of both Go and Java.
+ * @param {string} kind
+ * @param {string | undefined} client
+ */
+export function remedyFor(kind, client) {
+  const remedy = remedies[kind];
+  const wording = Object.hasOwn(javaWordings, kind) ? javaWordings[kind] : undefined;
+  if (!remedy || !wording || client === "go") return remedy;
+  const [inGo, inJava, needsStarter] = wording;
+  if (client !== "starter" && client !== "seata") return `${remedy}（Java${needsStarter ? "，需要 Qiao 的 starter" : ""}：${inJava}）`;
+  return remedy.replace(inGo, inJava) + (client === "seata" && needsStarter ? "为此，请给该服务加上 Qiao 的 starter（docs/zh/java.md）。" : "");
+}

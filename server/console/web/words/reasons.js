@@ -32,8 +32,8 @@ export const reasons = {
   "no connected client serves the resource": "没有已连接的客户端提供资源",
   ", for a branch of ": "，该分支来自 ",
   "; {application} is connected and serves ": "；{application} 已连接，它提供的是 ",
-  ": if that is the same resource under another name, let it have the old name, as by datasource.Config.ResourceID":
-    "：如果这只是同一资源的另一个名称，请恢复旧名称，例如设置 datasource.Config.ResourceID",
+  ": if that is the same resource under another name, let it have the old name, as by datasource.Config.ResourceID in Go or the JDBC URL in Java":
+    "：如果这只是同一资源的另一个名称，请恢复旧名称，例如在 Go 中设置 datasource.Config.ResourceID，或在 Java 中恢复 JDBC URL",
   "no {type} resource {resource} in this process: start the one that has it, or register it here when the process starts":
     "此进程中没有 {type} 资源 {resource}：请启动拥有它的进程，或在此进程启动时注册它",
   "it is connected, but something holds up its order: a lock in its database, which `qiao doctor --driver … --dsn …` finds, or a call that hangs, which a restart of the service ends: ":

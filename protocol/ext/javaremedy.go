@@ -1,0 +1,83 @@
+package ext
+
+import "strings"
+
+// ClientKind says which client library a service uses. It is empty if that is unknown, or if the service has both Go
+// and Java processes.
+type ClientKind string
+
+// The kinds of client.
+const (
+	ClientGo ClientKind = "go"
+	// ClientStarter is Seata's Java client with Qiao's starter.
+	ClientStarter ClientKind = "starter"
+	// ClientSeata is Seata's Java client alone.
+	ClientSeata ClientKind = "seata"
+)
+
+// With returns the kind whose advice suits clients of both kinds.
+func (c ClientKind) With(other ClientKind) ClientKind {
+	switch {
+	case c == other:
+		return c
+	case c.isJava() && other.isJava(): // some still lack the starter
+		return ClientSeata
+	}
+	return ""
+}
+
+func (c ClientKind) isJava() bool { return c == ClientStarter || c == ClientSeata }
+
+// javaWording replaces the part of a remedy that names the Go SDK.
+type javaWording struct {
+	inGo, inJava string
+	needsStarter bool
+}
+
+var javaWordings = map[HazardKind]javaWording{
+	HazardOrphan: {"set tm.Config.Checked", "set qiao.checked=true", true},
+	HazardLostXID: {
+		"let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
+		"let every proxy pass TX_XID (nginx: underscores_in_headers on)", false,
+	},
+	HazardLateWrite: {"or start them with tm.Go", "and wait for the threads and asynchronous calls that write", false},
+	HazardEarlyReply: {
+		"start the promised work with tm.Go or, if it is no part of the transaction, make the call with the context of tm.Suspend",
+		"finish the promised work before the reply or, if it is no part of the transaction, make the call under Propagation.NOT_SUPPORTED", false,
+	},
+	HazardAlreadyUndone: {"use datasource.WithGlobalLocks", "use @GlobalLock", false},
+	HazardTwoNames:      {"the same ResourceID", "the same host, port and database in the JDBC URL", false},
+	HazardRunningCall: {
+		"wait for calls, cancel them, or start them with tm.Go; client.Config.Preset refuses this",
+		"wait for asynchronous calls before the method returns", false,
+	},
+	HazardStoredReply: {"client.Config.Preset refuses this", "or give each attempt new idempotency keys", false},
+	HazardFailedXA: {
+		"client.Config.Preset and the setting xa-failure-rolls-back refuse this",
+		"the coordinator's setting xa-failure-rolls-back refuses this, and so does qiao.checked=true", true,
+	},
+	HazardUnverifiedCall: {"call a third party with the context of tm.Suspend", "call a third party under Propagation.NOT_SUPPORTED", false},
+	HazardHiddenError: {
+		"return an error, or call with tm.AcceptErrors if the error is expected; preset 2 refuses this",
+		"throw an exception, or call inside Qiao.acceptErrors(() -> …) if the error is expected; qiao.refuse-hidden-errors=true refuses this", true,
+	},
+}
+
+// RemedyFor is Remedy in the terms of a kind of client. For an unknown kind it has the wordings of both Go and Java.
+func (k HazardKind) RemedyFor(client ClientKind) string {
+	remedy := k.Remedy()
+	w, differs := javaWordings[k]
+	switch {
+	case !differs || client == ClientGo:
+		return remedy
+	case !client.isJava() && w.needsStarter:
+		return remedy + " (in Java, with Qiao's starter: " + w.inJava + ")"
+	case !client.isJava():
+		return remedy + " (in Java: " + w.inJava + ")"
+	}
+	remedy = strings.Replace(remedy, w.inGo, w.inJava, 1)
+	if client == ClientSeata && w.needsStarter {
+		remedy += "; for that, add Qiao's starter to the service (docs/java.md)"
+	}
+	return remedy
+}
