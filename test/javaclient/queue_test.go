@@ -8,6 +8,8 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"io"
+	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -72,6 +74,8 @@ func testQueue(t *testing.T, on stack) {
 	t.Run("deadlock", q.testDeadlock)
 	t.Run("no queue", q.testNoQueue)
 	t.Run("connection for the rollback", q.testSpareConnection)
+	t.Run("unrelated transactions", q.testUnrelated)
+	t.Run("unknown deadline", q.testUnknownDeadline)
 	t.Run("one row", q.testOneRow)
 	s.checkBooks(t)
 }
@@ -307,6 +311,70 @@ func (q queueTest) testSpareConnection(t *testing.T) {
 	assert.NoError(t, holder.Rollback(t.Context()))
 	all.Wait()
 	assert.Empty(t, results[0].failures, "the first waiter")
+}
+
+// testUnrelated: with more waiters than Hikari has connections, an order from another account does not wait for them.
+// The waiters of the style by-owner have read first, and so cannot give their connections back.
+func (q queueTest) testUnrelated(t *testing.T) {
+	const poolSize, callers = 10, 24
+	for _, style := range orderStyles {
+		t.Run(style, func(t *testing.T) {
+			holder := q.hold(t, debitOf(1))
+			results := make(chan sales, 1)
+			var cutShort atomic.Bool
+			place := func(ctx context.Context, o order) error {
+				defer cutShort.Store(true)
+				return q.inJava(q.java)(ctx, o)
+			}
+			go func() { results <- q.sell(t.Context(), place, onOneRow(callers, style, 0, times(callers))) }()
+			first := q.waiting(t, 1)[0]
+			require.Eventually(t, func() bool {
+				page, err := q.operator.Waits(t.Context())
+				return err == nil && len(page.Items) >= poolSize-1 || cutShort.Load()
+			}, time.Minute, 5*time.Millisecond, "the waiters do not fill the pool")
+
+			require.NoError(t, q.inJava(q.java)(t.Context(), order{style: style, account: 2}))
+			q.sold.Add(1)
+			page, err := q.operator.Waits(t.Context())
+			require.NoError(t, err)
+			stillWaits := slices.ContainsFunc(page.Items, func(w operator.Wait) bool { return w.XID == first.XID })
+			assert.True(t, stillWaits, "the unrelated order had to wait until the first waiter gave up")
+
+			require.NoError(t, holder.Rollback(t.Context()))
+			assert.Positive(t, (<-results).committed)
+			q.checkBooks(t)
+		})
+	}
+}
+
+// testUnknownDeadline: for a caller that sends only the XID, a statement gives up about when Seata's polling would.
+// A waiter whose caller is known to be patient began earlier, and outlasts it.
+func (q queueTest) testUnknownDeadline(t *testing.T) {
+	lock := text("SELECT money FROM account WHERE id = 2 FOR UPDATE")
+	for name, steps := range map[string][]sqlStep{
+		"transaction": committed(debitOf(2)), "autocommit": {debitOf(2)}, "for update": committed(lock),
+	} {
+		t.Run(name, func(t *testing.T) {
+			holder := q.hold(t, debitOf(2))
+			patient := q.run(t, q.begin(t), committed(debitOf(2))...)
+			q.waiting(t, 1)
+
+			body, err := json.Marshal(steps)
+			require.NoError(t, err)
+			request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, q.java+"/statements", bytes.NewReader(body))
+			require.NoError(t, err)
+			request.Header = http.Header{"Content-Type": {"application/json"}, "TX_XID": {q.begin(t).XID()}}
+			response, err := http.DefaultClient.Do(request)
+			require.NoError(t, err)
+			defer response.Body.Close()
+			answer, err := io.ReadAll(response.Body)
+			require.NoError(t, err)
+			assert.Contains(t, string(answer), "LockWaitTimeoutException")
+
+			require.NoError(t, holder.Rollback(t.Context()))
+			assert.Equal(t, outcome{results: []string{"1"}}, <-patient)
+		})
+	}
 }
 
 // testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkStarter tells that.

@@ -55,12 +55,23 @@ final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered 
         headers.set(Call.HEADER, call.header());
         try {
             ClientHttpResponse response = execution.execute(new OneXid(request), body);
-            HttpCalls.settle(call, status(response), response.getHeaders().getValuesAsList(Receipt.HEADER));
+            HttpCalls.settle(call, status(response), receipts(response));
             return watched(response, call);
         } catch (IOException | RuntimeException e) {
             call.failed();
             throw e;
         }
+    }
+
+    /** Spring 7 has changed the signature of {@code HttpHeaders.get}, and getValuesAsList drops spaces. */
+    private static List<String> receipts(ClientHttpResponse response) {
+        List<String> receipts = new ArrayList<>();
+        response.getHeaders().forEach((name, values) -> {
+            if (Receipt.HEADER.equalsIgnoreCase(name)) {
+                receipts.addAll(values);
+            }
+        });
+        return receipts;
     }
 
     private static int status(ClientHttpResponse response) throws IOException {
@@ -72,7 +83,7 @@ final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered 
                 throw (IOException) e.getCause();
             }
             ReflectionUtils.handleReflectionException(e);
-            throw new AssertionError(e);
+            throw new LinkageError("the status of a reply cannot be read", e);
         }
     }
 

@@ -15,7 +15,6 @@ import java.util.Date;
 import java.util.Deque;
 import java.util.IdentityHashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.UUID;
 import org.apache.seata.sqlparser.struct.Null;
 import org.springframework.util.ClassUtils;
@@ -65,7 +64,7 @@ final class Checkout {
     private final Action<Connection> pool;
     private final Handle connection;
     private final Deque<Reset> resets = new ArrayDeque<>();
-    private final Map<Object, Handle> handleByProxy = new IdentityHashMap<>();
+    private final IdentityHashMap<Object, Handle> handleByProxy = new IdentityHashMap<>();
 
     /** The calls so far, or null once the connection is pinned. */
     private List<Step> steps = new ArrayList<>();
@@ -145,6 +144,7 @@ final class Checkout {
         }
     }
 
+    @SuppressWarnings("JavaUtilDate") // JDBC's own types extend it
     private void record(Handle receiver, Method method, Object[] arguments, Handle result) {
         if (isPinned()) {
             return;

@@ -44,7 +44,7 @@ public final class DataSources {
         started = true;
         if (Coordinator.isConnected() && !queue.available()) {
             QUEUED_NAMES.forEach(name -> warnOff(name, "the coordinator offers no queue"));
-            return Collections.emptyList();
+            return new ArrayList<>();
         }
         return new ArrayList<>(QUEUED_NAMES);
     }

@@ -57,7 +57,9 @@ public final class Coordinator {
 
     /** Returns the address of a connected node. */
     public static Optional<String> address() {
-        return NODES.values().stream().map(node -> node.address).findAny();
+        return NODES.values().stream()
+                .map(node -> node.address.replaceFirst(".*/", ""))
+                .findAny();
     }
 
     /** Returns whether there is a connection now, and every connected node knows the starter. */
