@@ -130,7 +130,7 @@ type withDeadline struct {
 func (c withDeadline) Deadline() (time.Time, bool) { return c.at, true }
 
 // awaitTimeout returns once the consumer's time-out of 1 ms has passed.
-func awaitTimeout() { time.Sleep(2 * time.Millisecond) }
+func awaitTimeout() { time.Sleep(2 * time.Millisecond) } // no event marks the time-out
 
 // The consumer times out, falls back and commits. Its abandoned attempt must not write when the row becomes free.
 func TestAnAbandonedAttemptLeavesTheQueue(t *testing.T) {
