@@ -145,7 +145,7 @@ final class LockingStatement {
         String condition = withoutStrings(where);
         if (where.contains("\\")
                 || NO_CONJUNCTION.matcher(withoutGroups(condition)).find()) {
-            return Collections.emptyList();
+            return new ArrayList<>();
         }
         List<Map<String, Operand>> alternatives = new ArrayList<>();
         int position = 0;
@@ -180,7 +180,7 @@ final class LockingStatement {
         boolean enclosed = withoutGroups(conjunction).matches("\\[\\?*]");
         String outermost = withoutGroups(enclosed ? conjunction.substring(1, conjunction.length() - 1) : conjunction);
         if (NO_CONJUNCTION.matcher(outermost).find() || splitAtOr(outermost).size() > 1) {
-            return Collections.emptyMap();
+            return new HashMap<>();
         }
         Map<String, Operand> equalities = new HashMap<>();
         int seen = position;

@@ -33,6 +33,8 @@ final class Reservation {
     /** Runs a wait on behalf of a connection, and decides what happens to that connection meanwhile. */
     interface Waiter {
         /**
+         * Returns how the wait has ended.
+         *
          * @param reserve blocks, and returns whether the rows are granted
          * @param cancel makes {@code reserve} return early. Any thread may call it.
          */
