@@ -2,7 +2,7 @@
 
 import { consequences } from "./words/consequences.js";
 import { en } from "./words/en.js";
-import { remedyFor } from "./words/hazards.js";
+import { remedies, remedyFor } from "./words/hazards.js";
 import { errorInChinese, inChinese } from "./words/reasons.js";
 import { zh } from "./words/zh.js";
 
