@@ -129,7 +129,8 @@ schedules: ## AT against plain transactions, for each pair of statements in ever
 calltrees: ## generated trees of calls through real frameworks, nginx and Java, with and without faults; TREES=500 SEED=42 shortens and repeats
 	go -C test/calltrees test -count=1 -v -timeout 3h . -trees $(TREES) -seed $(SEED) -control
 
-starter: ## the Spring Boot starter with each transport, ORM and database, on the oldest and newest Seata, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven)
+starter: ## the Spring Boot starter on Spring Boot 2.7 to 4 and Seata 1.6 to 2.6, with each transport, ORM and database, with Nacos, and in a shop with retries and kills; STACKS='jpa,PostgreSQL' chooses for the lock queue (needs Maven, root, and cargo or QIAO_TEST_NACOS)
+	go test -count=1 -v -timeout 2h ./test/starter -all-stacks
 	go test -count=1 -v -timeout 2h ./test/javaclient -run 'StarterQueues/$(STACKS)' -all-stacks
 	go -C client/dubbo test -count=1 -v -timeout 2h ./internal/dubbojava -run Starter -long
 	go test -count=1 -v -timeout 1h ./samples/shop/play -run DubboRetries -orders 3000

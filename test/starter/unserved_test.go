@@ -4,6 +4,9 @@ package starter
 
 import (
 	"net"
+	"os"
+	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,34 +41,75 @@ func plainCoordinator(t *testing.T) (address string) {
 	return l.Addr().String()
 }
 
-func TestWhatTheStarterCannotServe(t *testing.T) {
-	testenv.NeedJava(t)
-	starter, err := javapeer.Starter(module)
-	require.NoError(t, err)
-	for _, c := range []struct {
-		name, reason  string
-		coordinator   func(*testing.T) string
-		maven, option []string
-	}{
-		{name: "another coordinator", reason: "is Seata's server or an older Qiao", coordinator: plainCoordinator},
-		{name: "merged requests", reason: "merges requests", coordinator: qiao, option: []string{"-Dtransport.enableRmClientBatchSendRequest=true"}},
-		{name: "Seata 1.8", reason: "no Seata client of the package org.apache.seata", coordinator: qiao, maven: []string{"-Dseata.group=io.seata", "-Dseata.version=1.8.0"}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			classpath, err := javapeer.Compile("testdata/app", "testdata/app/src/main/java", c.maven...)
-			require.NoError(t, err)
-			options := append(c.option, "-Dconfig.type=file", "-Dseata.service.grouplist.default="+c.coordinator(t), "qiao.starting.Service")
+const doesNothing = "Qiao's starter does nothing"
 
-			out, err := testenv.Java(classpath+":"+starter, options...).CombinedOutput()
-			require.NoError(t, err, "%s", out)
-			assert.Equal(t, 1, strings.Count(string(out), "Qiao's starter does nothing"), "%s", out)
-			assert.Contains(t, string(out), c.reason)
-
-			out, err = testenv.Java(classpath+":"+starter, append(options, "--qiao.checked=true")...).CombinedOutput()
-			require.Error(t, err, "%s", out)
-			assert.Regexp(t, "qiao.checked is set, but .*"+c.reason, string(out))
-		})
-	}
+// bareService is the application in testdata/app, which starts and ends at once.
+type bareService struct {
+	classpath, coordinator string
+	// options are the JVM's.
+	options []string
 }
 
-func qiao(t *testing.T) string { return testenv.Qiao(t).Address() }
+func buildBareService(t *testing.T, buildStarter func(module string) (string, error), mavenOptions ...string) bareService {
+	testenv.NeedJava(t)
+	starter, err := buildStarter(module)
+	require.NoError(t, err)
+	classpath, err := javapeer.Compile("testdata/app", "testdata/app/src/main/java", mavenOptions...)
+	require.NoError(t, err)
+	return bareService{classpath: classpath + ":" + starter, coordinator: testenv.Qiao(t).Address()}
+}
+
+func (s bareService) command(arguments ...string) *exec.Cmd {
+	options := []string{"-Dconfig.type=file", "-Dseata.service.grouplist.default=" + s.coordinator, "qiao.starting.Service"}
+	return testenv.Java(s.classpath, slices.Concat(s.options, options, arguments)...)
+}
+
+// expectUnserved checks that the starter gives a reason in one warning, and that the reason stops a checked service.
+func (s bareService) expectUnserved(t *testing.T, reason string) {
+	out, err := s.command().CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	assert.Equal(t, 1, strings.Count(string(out), doesNothing), "%s", out)
+	assert.Regexp(t, doesNothing+", because .*"+reason, string(out))
+	assert.NotContains(t, string(out), startUpLine)
+
+	out, err = s.command("--qiao.checked=true").CombinedOutput()
+	require.Error(t, err, "%s", out)
+	assert.Regexp(t, "qiao.checked is set, but .*"+reason, string(out))
+}
+
+func TestWhatTheStarterCannotServe(t *testing.T) {
+	t.Run("another coordinator", func(t *testing.T) {
+		s := buildBareService(t, javapeer.Starter)
+		s.coordinator = plainCoordinator(t)
+		s.expectUnserved(t, "is Seata's server or an older Qiao")
+	})
+	t.Run("merged requests", func(t *testing.T) {
+		s := buildBareService(t, javapeer.Starter)
+		s.options = []string{"-Dtransport.enableRmClientBatchSendRequest=true"}
+		s.expectUnserved(t, "merges requests")
+	})
+	t.Run("io.seata with the starter for Apache Seata", func(t *testing.T) {
+		s := buildBareService(t, javapeer.Starter, "-Dseata.group=io.seata", "-Dseata.version=1.8.0")
+		s.expectUnserved(t, "qiao-spring-boot-starter-io-seata")
+	})
+	t.Run("Apache Seata with the starter for io.seata", func(t *testing.T) {
+		leaveToMakeStarter(t)
+		buildBareService(t, javapeer.IOSeataStarter).expectUnserved(t, "qiao-spring-boot-starter([^-]|$)")
+	})
+}
+
+func TestTheStarterCanBeTurnedOff(t *testing.T) {
+	out, err := buildBareService(t, javapeer.Starter).command("--qiao.enabled=false", "--qiao.checked=true").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	assert.NotContains(t, string(out), startUpLine)
+	assert.Contains(t, string(out), doesNothing+", because qiao.enabled is false")
+}
+
+// Spring takes an environment variable QIAO for a value of the property prefix "qiao".
+func TestAVariableNamedQiaoDoesNoHarm(t *testing.T) {
+	cmd := buildBareService(t, javapeer.Starter).command()
+	cmd.Env = append(os.Environ(), "QIAO=/usr/bin/qiao")
+	out, err := cmd.CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	assert.Equal(t, 1, strings.Count(string(out), startUpLine), "%s", out)
+}

@@ -4,7 +4,6 @@ package testenv
 
 import (
 	"archive/zip"
-	"bytes"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -40,23 +39,45 @@ func Java(classpath string, arguments ...string) *exec.Cmd {
 	return cmd
 }
 
+// InstallJava8 returns the java program of conda-forge's OpenJDK 8.
+func InstallJava8(t testing.TB) (program string) {
+	t.Helper()
+	return filepath.Join(CondaPackage(t, "openjdk", "8.0.472"), "bin", "java")
+}
+
+// Java8 is like Java, but runs the program on Java 8.
+func Java8(t testing.TB, classpath string, arguments ...string) *exec.Cmd {
+	t.Helper()
+	options := slices.DeleteFunc(slices.Clone(quickStart), func(option string) bool { return strings.HasPrefix(option, "-Xlog") })
+	cmd := exec.Command(InstallJava8(t), slices.Concat(options, []string{"-cp", classpath}, arguments)...)
+	cmd.SysProcAttr = diesWithParent()
+	return cmd
+}
+
 // StartJava returns when a program has written that it is ready. It
 // ends with the test, or when kill is called.
 func StartJava(t testing.TB, classpath, ready string, options []string, class string, arguments ...string) (kill func()) {
+	t.Helper()
+	_, kill = StartJavaCommand(t, class, Java(classpath, slices.Concat(options, []string{class}, arguments)...), ready)
+	return kill
+}
+
+// StartJavaCommand is StartJava for a command of Java or Java8. The function output returns all that the program has
+// written so far. The name introduces that output if the test fails.
+func StartJavaCommand(t testing.TB, name string, cmd *exec.Cmd, ready string) (output func() string, kill func()) {
 	t.Helper()
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := Java(classpath, slices.Concat(options, []string{class}, arguments)...)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan struct{})
 	go func() { _ = cmd.Wait(); close(ended) }() // how it ended is in its log
-	text := func() []byte { text, _ := os.ReadFile(log.Name()); return text }
+	output = func() string { text, _ := os.ReadFile(log.Name()); return string(text) }
 	kill = func() {
 		_ = cmd.Process.Kill() // fails only when it has ended
 		<-ended
@@ -71,20 +92,20 @@ func StartJava(t testing.TB, classpath, ready string, options []string, class st
 		}
 		kill()
 		if t.Failed() {
-			t.Logf("%s:\n%s", class, text())
+			t.Logf("%s:\n%s", name, output())
 		}
 	})
-	for deadline := time.Now().Add(StartTimeout); !bytes.Contains(text(), []byte(ready)); {
+	for deadline := time.Now().Add(StartTimeout); !strings.Contains(output(), ready); {
 		select {
 		case <-ended:
-			t.Fatalf("%s ended at once:\n%s", class, text())
+			t.Fatalf("%s ended at once:\n%s", name, output())
 		case <-time.After(50 * time.Millisecond):
 			if time.Now().After(deadline) {
-				t.Fatalf("%s is not ready:\n%s", class, text())
+				t.Fatalf("%s is not ready:\n%s", name, output())
 			}
 		}
 	}
-	return kill
+	return output, kill
 }
 
 // keepClasses has a virtual machine write an archive when it ends by itself.
@@ -145,6 +166,11 @@ const turnToKeep = 5 * time.Minute
 // of their classes and of the files in a directory of resources. What has been compiled
 // on this machine is not compiled again.
 func CompileJava(libraries string, sources map[string][]byte, resources string) (jar string, err error) {
+	return CompileJavaFor("17", libraries, sources, resources)
+}
+
+// CompileJavaFor is CompileJava for a release of Java, such as "8".
+func CompileJavaFor(release, libraries string, sources map[string][]byte, resources string) (jar string, err error) {
 	all := map[string][]byte{}
 	err = filepath.WalkDir(resources, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || entry.IsDir() || filepath.Ext(path) == ".java" {
@@ -159,7 +185,7 @@ func CompileJava(libraries string, sources map[string][]byte, resources string) 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) { // not every program has some
 		return "", err
 	}
-	content := []byte(libraries)
+	content := []byte(release + libraries)
 	for _, files := range []map[string][]byte{sources, all} {
 		for _, name := range slices.Sorted(maps.Keys(files)) {
 			content = fmt.Appendf(content, "\x00%s\x00%s", name, files[name])
@@ -167,7 +193,7 @@ func CompileJava(libraries string, sources map[string][]byte, resources string) 
 	}
 	dir, err := Cached("java", content, func(dir string) error {
 		classes := filepath.Join(dir, "classes")
-		if err := compile(libraries, sources, filepath.Join(dir, "sources"), classes); err != nil {
+		if err := compile(release, libraries, sources, filepath.Join(dir, "sources"), classes); err != nil {
 			return err
 		}
 		for name, content := range all {
@@ -181,8 +207,8 @@ func CompileJava(libraries string, sources map[string][]byte, resources string) 
 }
 
 // compile writes the sources below a directory and their classes below another.
-func compile(libraries string, sources map[string][]byte, dir, classes string) error {
-	args := []string{"-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-nowarn", "-parameters", "--release", "17", "-cp", libraries, "-d", classes}
+func compile(release, libraries string, sources map[string][]byte, dir, classes string) error {
+	args := []string{"-J-XX:TieredStopAtLevel=1", "-J-XX:+UseSerialGC", "-nowarn", "-parameters", "--release", release, "-cp", libraries, "-d", classes}
 	for name, source := range sources {
 		file := filepath.Join(dir, name)
 		if err := writeFile(file, source); err != nil {

@@ -5,6 +5,7 @@ package testenv
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -59,6 +60,27 @@ func MavenClasspath(pom []byte, options ...string) (classpath string, err error)
 		}
 	}
 	return string(text), nil
+}
+
+// MavenPackage has Maven package a project, given by the contents of its files, and returns the directory with the project
+// and its results. Maven runs once on this machine for each set of files.
+func MavenPackage(files map[string][]byte) (dir string, err error) {
+	var content []byte
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		content = fmt.Appendf(content, "\x00%s\x00%s", name, files[name])
+	}
+	return Cached("maven", content, func(dir string) error {
+		for name, content := range files {
+			if err := writeFile(filepath.Join(dir, name), content); err != nil {
+				return err
+			}
+		}
+		cmd := maven("-f", dir, "package")
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("%s: %w\n%s", cmd, err, out)
+		}
+		return nil
+	})
 }
 
 // askMaven writes the class path of a pom.xml to the file classpath in dir.

@@ -34,7 +34,7 @@ type NacosServer struct {
 }
 
 // Nacos starts a server for this test alone. The first one compiles rnacos, which takes up to half an hour, and
-// keeps it in the user's cache; so only tests that make neighbours runs may ask. With a password it requires
+// keeps it in the user's cache; so tests that CI runs may not ask. With a password it requires
 // authentication, and has the user "nacos". Server and data are gone when the test ends; the server also dies with
 // the test process.
 func Nacos(t testing.TB, password string) *NacosServer {
@@ -64,6 +64,18 @@ func Nacos(t testing.TB, password string) *NacosServer {
 		}
 	}
 	return s
+}
+
+// InstallNacos compiles the server that Nacos starts, if that is needed. A test calls it before it enters a namespace,
+// where nothing can be downloaded.
+func InstallNacos(t testing.TB) {
+	t.Helper()
+	if os.Getenv(NacosVariable) != "" {
+		return
+	}
+	if _, err := rnacos(); err != nil {
+		t.Fatal(err)
+	}
 }
 
 func nacosCommand(jar, dir, port, password string) []string {

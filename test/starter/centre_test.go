@@ -1,0 +1,80 @@
+//go:build linux
+
+package starter
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+// centreSettings returns Seata's settings as a configuration centre has them. Seata's own example turns merging on, and
+// merged requests cannot carry Qiao's extensions.
+func (m *market) centreSettings(merging bool) string {
+	return fmt.Sprintf(`service.vgroupMapping.default_tx_group=default
+service.default.grouplist=%s
+transport.enableRmClientBatchSendRequest=%t
+transport.enableTmClientBatchSendRequest=true
+`, m.coordinator, merging)
+}
+
+// testExtensions checks features of a checked shop that need the head maps of its requests.
+func (s *shop) testExtensions(t *testing.T) {
+	s.testBusinessKey(t)
+	assert.Regexp(t, "^"+commitRefused, s.order(t, fallBack(call("feign", s.address, take, decline))).Exception)
+	s.expectTaken(t, 0)
+	s.expectQueue(t, "main", func() order { return s.order(t, take) })
+}
+
+// TestCustomConfigurationCentre is the quick form of TestNacos. Seata ignores the transport settings in Spring's
+// environment under every configuration type but "file".
+func TestCustomConfigurationCentre(t *testing.T) {
+	m := openMarket(t, boot40)
+	home := t.TempDir()
+	require.NoError(t, os.WriteFile(filepath.Join(home, "centre.properties"), []byte(m.centreSettings(true)), 0o600))
+	s := m.startShopWith(t, shopConfig{home: home, properties: []string{"qiao.checked=true", "seata.config.type=custom", "seata.config.custom.name=shop"}})
+	s.testStartUpLine(t)
+	s.testExtensions(t)
+}
+
+func TestNacos(t *testing.T) {
+	leaveToMakeStarter(t)
+	newer, older := boot35, boot27
+	newer.nacos, older.nacos = "2.5.1", "2.5.1"
+	if !testenv.InNamespace() {
+		testenv.InstallNacos(t)
+	}
+	inNamespace(t, []stack{newer, older}, func(t *testing.T, on stack) {
+		m, nacos := openMarket(t, on), testenv.Nacos(t, "")
+		publish := func(merging bool) {
+			nacos.Do(t, http.MethodPost, "v1/cs/configs", url.Values{"dataId": {"seata.properties"}, "group": {"SEATA_GROUP"}, "content": {m.centreSettings(merging)}})
+		}
+		publish(true)
+		centre := []string{
+			"seata.config.type=nacos", "seata.config.nacos.server-addr=" + nacos.Addr(),
+			"seata.config.nacos.group=SEATA_GROUP", "seata.config.nacos.data-id=seata.properties",
+		}
+		t.Run("default settings", func(t *testing.T) {
+			s := m.startShop(t, centre...)
+			s.testStartUpLine(t)
+			s.testQueues(t)
+		})
+		t.Run("checked", func(t *testing.T) {
+			s := m.startShop(t, append(centre, "qiao.checked=true")...)
+			s.testExtensions(t)
+			for _, merging := range []bool{false, true} {
+				publish(merging)
+				require.Eventually(t, func() bool { return len(s.logLines(fmt.Sprint("The centre has set merging to ", merging))) > 0 }, patience, tick)
+				s.testExtensions(t)
+			}
+		})
+	})
+}

@@ -1,0 +1,335 @@
+//go:build linux
+
+package starter
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+	"github.com/qiao-tx/qiao/protocol/xid"
+	"github.com/qiao-tx/qiao/server/operator"
+	"github.com/qiao-tx/qiao/tm"
+)
+
+const startUpLine = "Qiao's starter is in use"
+
+// TestStacks runs the same scenarios on the versions of Spring Boot and Seata that are in common use.
+func TestStacks(t *testing.T) {
+	for _, s := range []stack{boot40, boot35, boot30, boot32Seata20, boot32Seata18, boot27} {
+		t.Run(s.String(), func(t *testing.T) {
+			if s != boot40 {
+				leaveToMakeStarter(t)
+			}
+			m := openMarket(t, s)
+			plain := m.startShop(t)
+			t.Run("start-up line", plain.testStartUpLine)
+			t.Run("queue", plain.testQueues)
+			t.Run("rush", plain.testRush)
+			t.Run("business key", plain.testBusinessKey)
+			t.Run("Go initiator", plain.testGoInitiator)
+			t.Run("checked", func(t *testing.T) { testChecked(t, plain) })
+			t.Run("refuse hidden errors", func(t *testing.T) { testRefusing(t, plain) })
+			t.Run("automatic proxy on", func(t *testing.T) { m.testProxies(t, "automatic", "poolBean") })
+			t.Run("automatic proxy off", func(t *testing.T) { m.testProxies(t, "manual", "left", "right") })
+		})
+	}
+}
+
+// testStartUpLine checks that one line names the data sources with a queue, and that no other data source has a warning.
+func (s *shop) testStartUpLine(t *testing.T) {
+	lines := s.logLines(startUpLine)
+	require.Len(t, lines, 1)
+	assert.Regexp(t, "INFO.*lock queue", lines[0])
+	for name, db := range s.databases {
+		assert.Equal(t, name != "late" && name != "unpooled", strings.Contains(lines[0], db.resourceID), "%s in %s", name, lines[0])
+		warnings := s.logLines("The lock queue is off for " + db.resourceID + ", because ")
+		if name == "unpooled" {
+			require.Len(t, warnings, 1)
+			assert.Contains(t, warnings[0], "WARN")
+		} else {
+			assert.Empty(t, warnings)
+		}
+	}
+}
+
+// testQueues checks the queue of each of the shop's data sources.
+func (s *shop) testQueues(t *testing.T) {
+	for name := range s.databases {
+		t.Run(name, func(t *testing.T) {
+			if name == "unpooled" { // it has no queue, but works as without the starter
+				assert.Empty(t, s.order(t, takeFrom(name)).Exception)
+				s.expectTakenFrom(t, name, 1)
+				return
+			}
+			s.expectQueue(t, name, func() order { return s.order(t, takeFrom(name)) })
+		})
+	}
+	if late, ok := s.databases["late"]; ok {
+		assert.Len(t, s.logLines("The lock queue is on for "+late.resourceID), 1)
+	}
+}
+
+// expectQueue checks that an order waits at the coordinator for its turn at the row of a database, and then commits.
+func (s *shop) expectQueue(t *testing.T, name string, place func() order) {
+	require.Empty(t, place().Exception) // a first request can take longer than a turn lasts
+	holder, release := s.reserve(t, name)
+	done := make(chan order, 1)
+	go func() { done <- place() }()
+	waits := s.awaitWaits(t, done)
+	release()
+	waiter := <-done
+	assert.Empty(t, waiter.Exception)
+	s.expectTakenFrom(t, name, 2)
+	require.Len(t, waits, 1, "the statement does not queue")
+	assert.Equal(t, []string{waiter.XID, holder, s.databases[name].resourceID}, []string{waits[0].XID, waits[0].For, waits[0].Resource})
+}
+
+// awaitWaits returns the coordinator's queue when that is not empty, or when an order is done.
+func (s *shop) awaitWaits(t *testing.T, done chan order) (waits []operator.Wait) {
+	assert.Eventually(t, func() bool {
+		page, err := s.operator.Waits(t.Context())
+		assert.NoError(t, err)
+		waits = page.Items
+		return len(waits) > 0 || len(done) > 0
+	}, patience, tick)
+	return waits
+}
+
+// testRush checks the books after more callers than the pool has connections have taken from one row. A third of their
+// orders roll back. On a slow machine some others may wait too long and fail.
+func (s *shop) testRush(t *testing.T) {
+	const callers = 12
+	var committed atomic.Int64
+	var all sync.WaitGroup
+	for range callers {
+		all.Go(func() {
+			for _, steps := range [][]step{{take}, {take, decline}, {take}} {
+				if s.order(t, steps...).Exception == "" {
+					committed.Add(1)
+				}
+			}
+		})
+	}
+	all.Wait()
+	t.Logf("%d of %d orders have committed", committed.Load(), 2*callers)
+	assert.Positive(t, committed.Load())
+	s.expectTaken(t, int(committed.Load()))
+}
+
+func (s *shop) testBusinessKey(t *testing.T) {
+	for _, oldAnnotation := range []bool{false, true} {
+		o := s.orderWith(t, oldAnnotation, take)
+		assert.Empty(t, o.Exception)
+		s.expectTaken(t, 1)
+		details, err := s.operator.Transaction(t.Context(), o.XID)
+		require.NoError(t, err)
+		assert.Equal(t, o.ID, details.Key, "with the annotation of io.seata: %t", oldAnnotation)
+	}
+}
+
+// testGoInitiator has Go call the shop twice, and ignore that the second call has sold out.
+func (s *shop) testGoInitiator(t *testing.T) {
+	place := func(t *testing.T, preset int, accept bool) (x string, err error) {
+		err = s.openGo(t, preset).TM().Run(t.Context(), tm.Options{Name: "order"}, func(ctx context.Context) error {
+			x = xid.FromContext(ctx)
+			require.NoError(t, s.join(ctx, take))
+			if accept {
+				ctx = tm.AcceptErrors(ctx)
+			}
+			require.NoError(t, s.join(ctx, sellOut))
+			return nil
+		})
+		return x, err
+	}
+	t.Run("preset 2", func(t *testing.T) {
+		_, err := place(t, 2, false)
+		assert.ErrorContains(t, err, "SoldOut")
+		s.expectTaken(t, 0)
+	})
+	t.Run("accepted", func(t *testing.T) {
+		_, err := place(t, 2, true)
+		assert.NoError(t, err)
+		s.expectTaken(t, 1)
+	})
+	t.Run("no preset", func(t *testing.T) {
+		x, err := place(t, 0, false)
+		assert.NoError(t, err)
+		s.expectTaken(t, 1)
+		s.expectHiddenError(t, x)
+	})
+}
+
+// testChecked has a shop with qiao.checked and a shop with default settings call each other.
+func testChecked(t *testing.T, plain *shop) {
+	checked := plain.startShop(t, "qiao.checked=true")
+	for _, caller := range plain.httpCallers() {
+		t.Run(caller, func(t *testing.T) {
+			testReceipts(t, checked, plain, caller, plain.address)
+			testHiddenErrorIsReported(t, plain, checked, caller)
+			testHiddenErrorIsReported(t, checked, plain, caller)
+			plain.expectQueue(t, "main", func() order { return checked.order(t, call(caller, plain.address, take)) })
+		})
+	}
+	t.Run("unchecked Feign caller queues", func(t *testing.T) {
+		checked.expectQueue(t, "main", func() order { return plain.order(t, call("feign", checked.address, take)) })
+	})
+	if checked.actuator {
+		t.Run("meters", checked.testMeters)
+	}
+}
+
+// testReceipts has a checked shop call a callee, which listens at the address.
+func testReceipts(t *testing.T, checked, callee *shop, caller, address string) {
+	expectTaken := func(n int) {
+		t.Helper()
+		checked.expectTaken(t, n)
+		callee.expectTaken(t, n)
+	}
+	assert.Empty(t, checked.order(t, take, call(caller, address, take)).Exception)
+	expectTaken(1)
+
+	assert.Contains(t, checked.order(t, take, call(caller, address, take), decline).Exception, "declined")
+	expectTaken(0)
+
+	assert.Empty(t, checked.order(t, take, fallBack(call(caller, address, decline))).Exception, "a fallback without a write")
+	checked.expectTaken(t, 1)
+
+	for _, oldAnnotation := range []bool{false, true} {
+		o := checked.orderWith(t, oldAnnotation, take, fallBack(call(caller, address, take, decline)))
+		assert.Regexp(t, "^"+commitRefused, o.Exception, "a fallback after a write; with the annotation of io.seata: %t", oldAnnotation)
+		expectTaken(0)
+	}
+}
+
+func testHiddenErrorIsReported(t *testing.T, initiator, callee *shop, caller string) {
+	soldOut := call(caller, callee.address, sellOut)
+	// These two are not reported, or else expectHiddenError would count too many.
+	assert.Contains(t, initiator.order(t, take, soldOut, decline).Exception, "declined")
+	initiator.expectTaken(t, 0)
+	assert.Empty(t, initiator.order(t, take, acceptErrors(soldOut)).Exception)
+	initiator.expectTaken(t, 1)
+
+	throughMiddle := call(caller, callee.address, call(caller, initiator.address, sellOut))
+	for _, hiding := range []step{soldOut, throughMiddle} {
+		o := initiator.order(t, take, hiding)
+		assert.Empty(t, o.Exception)
+		initiator.expectTaken(t, 1)
+		initiator.expectHiddenError(t, o.XID)
+	}
+}
+
+// testRefusing has a shop with qiao.refuse-hidden-errors call a shop with default settings. To save the start of another
+// JVM, that shop also has its queue turned off.
+func testRefusing(t *testing.T, plain *shop) {
+	refusing := plain.startShop(t, "qiao.refuse-hidden-errors=true", "qiao.lock-wait=0")
+	for _, caller := range plain.httpCallers() {
+		t.Run(caller, func(t *testing.T) {
+			soldOut := call(caller, plain.address, sellOut)
+			throughMiddle := call(caller, plain.address, call(caller, refusing.address, sellOut))
+			for _, hiding := range []step{soldOut, throughMiddle} {
+				assert.Regexp(t, "^"+commitRefused+".*SoldOut", refusing.order(t, take, hiding).Exception)
+				refusing.expectTaken(t, 0)
+				assert.Empty(t, refusing.order(t, take, acceptErrors(hiding)).Exception)
+				refusing.expectTaken(t, 1)
+			}
+			assert.Regexp(t, "^"+commitRefused, refusing.order(t, take, acceptErrors(soldOut), soldOut).Exception, "a call after the accepted one")
+			refusing.expectTaken(t, 0)
+		})
+	}
+	t.Run("no queue", refusing.testNoQueue)
+}
+
+// testNoQueue checks that an order passes the turn of another transaction, as it does without the starter.
+func (s *shop) testNoQueue(t *testing.T) {
+	_, release := s.reserve(t, "main")
+	done := make(chan order, 1)
+	go func() { done <- s.order(t, take) }()
+	assert.Empty(t, s.awaitWaits(t, done))
+	release()
+	assert.Empty(t, (<-done).Exception)
+	s.expectTaken(t, 1)
+}
+
+// testProxies checks each way of creating Seata's proxy that Proxies.java has under a profile. Each has its own database.
+func (m *market) testProxies(t *testing.T, profile string, databases ...string) {
+	databases = append(databases, "proxyBean", "inTemplate", "inMyBatis", "unpooled", "late")
+	s := m.startShopWith(t, shopConfig{profile: profile, databases: databases})
+	s.testStartUpLine(t)
+	s.testQueues(t)
+}
+
+// testMeters checks that each meter of a checked shop follows one event.
+func (s *shop) testMeters(t *testing.T) {
+	expectIncrease := func(meter string, event func()) {
+		t.Helper()
+		before := s.meter(t, meter)
+		event()
+		assert.Equal(t, before+1, s.meter(t, meter), meter)
+	}
+	assert.Equal(t, 1.0, s.meter(t, "qiao.active"))
+	expectIncrease("qiao.commits?tag=outcome:committed", func() { s.order(t, take) })
+	expectIncrease("qiao.commits?tag=outcome:refused", func() { s.order(t, fallBack(call("feign", s.address, take, decline))) })
+	expectIncrease("qiao.hazards?tag=kind:hidden-error", func() { s.expectHiddenError(t, s.order(t, call("feign", s.address, sellOut)).XID) })
+	s.expectTaken(t, 1)
+	expectIncrease("qiao.lock.waits?tag=outcome:granted", func() {
+		_, release := s.reserve(t, "main")
+		done := make(chan order, 1)
+		go func() { done <- s.order(t, take) }()
+		assert.Eventually(t, func() bool { return s.meter(t, "qiao.lock.waiting") == 1 }, patience, tick)
+		release()
+		assert.Empty(t, (<-done).Exception)
+	})
+	assert.Zero(t, s.meter(t, "qiao.lock.waiting"))
+	s.expectTaken(t, 1)
+}
+
+// meter returns a gauge's value, or the count of a counter or timer, from Spring Boot's Actuator. A meter that does not
+// exist yet is zero.
+func (s *shop) meter(t *testing.T, query string) (value float64) {
+	response, err := http.Get("http://" + s.address + "/actuator/metrics/" + query)
+	if !assert.NoError(t, err) {
+		return 0
+	}
+	defer response.Body.Close()
+	if response.StatusCode == http.StatusNotFound {
+		return 0
+	}
+	var meter struct {
+		Measurements []struct {
+			Statistic string
+			Value     float64
+		}
+	}
+	assert.NoError(t, json.NewDecoder(response.Body).Decode(&meter))
+	for _, m := range meter.Measurements {
+		if m.Statistic == "VALUE" || m.Statistic == "COUNT" {
+			value = m.Value
+		}
+	}
+	return value
+}
+
+// TestDubbo checks the receipts and the queue of the starter for io.seata over Dubbo. The tests in client/dubbo do that
+// for the other starter.
+func TestDubbo(t *testing.T) {
+	leaveToMakeStarter(t)
+	dubbo2, dubbo3 := boot27, boot32Seata18
+	dubbo2.dubbo, dubbo3.dubbo = "2.7.23", "3.2.16"
+	inNamespace(t, []stack{dubbo2, dubbo3}, func(t *testing.T, s stack) {
+		m := openMarket(t, s)
+		address := testenv.FreeAddress(t)
+		provider := m.startShop(t, "shop.dubbo-port="+portOf(t, address))
+		checked := m.startShop(t, "shop.dubbo-port="+portOf(t, testenv.FreeAddress(t)), "qiao.checked=true")
+		testReceipts(t, checked, provider, "dubbo", address)
+		provider.expectQueue(t, "main", func() order { return checked.order(t, call("dubbo", address, take)) })
+	})
+}

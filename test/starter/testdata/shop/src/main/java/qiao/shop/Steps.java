@@ -1,0 +1,55 @@
+package qiao.shop;
+
+import io.github.qiaotx.spring.Qiao;
+import java.util.List;
+import org.slf4j.LoggerFactory;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.stereotype.Component;
+
+/** Runs the steps of a request. */
+@Component
+public class Steps {
+    /** The exception that the shop's advice answers with status 200. */
+    static class SoldOut extends RuntimeException {}
+
+    private final BeanFactory beans;
+
+    Steps(BeanFactory beans) {
+        this.beans = beans;
+    }
+
+    void run(List<Step> steps) {
+        steps.forEach(this::run);
+    }
+
+    private void run(Step step) {
+        switch (step.action) {
+            case "take":
+                beans.getBean(step.bean, Stock.class).take();
+                break;
+            case "call":
+                beans.getBean(step.bean, Caller.class).call(step.address, step.steps);
+                break;
+            case "sell out":
+                throw new SoldOut();
+            case "decline":
+                throw new IllegalStateException("declined");
+            case "fall back":
+                runWithFallback(step.steps);
+                break;
+            case "accept errors":
+                Qiao.acceptErrors(() -> run(step.steps));
+                break;
+            default:
+                throw new IllegalArgumentException("unknown action " + step.action);
+        }
+    }
+
+    private void runWithFallback(List<Step> steps) {
+        try {
+            run(steps);
+        } catch (RuntimeException e) {
+            LoggerFactory.getLogger(Steps.class).info("Falling back after {}", e.toString());
+        }
+    }
+}
