@@ -5,7 +5,7 @@
 //	make release VERSION=v1.2.3   the files to download, in dist/
 //	git push origin main --follow-tags
 //
-// It makes versions of the tree's modules; programs, packages, image, chart, jar, bills of materials and checksums of
+// It makes versions of the tree's modules; programs, packages, image, chart, jars, bills of materials and checksums of
 // one commit, the same bytes wherever they are built.
 package main
 

@@ -6,42 +6,53 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"time"
 )
 
-const starterArtifact = "qiao-spring-boot-starter"
+// starterModules are the directories of the Spring Boot starter's Maven modules, by the names of their artifacts.
+var starterModules = map[string]string{
+	"qiao-spring-boot-starter":          "java",
+	"qiao-spring-boot-starter-io-seata": "java/io-seata",
+}
 
-// starterVersion is the project's own version in its POM, which is less indented than those of its dependencies.
-var starterVersion = regexp.MustCompile(`(?m)^  <version>.*</version>$`)
+// cloneVersion is the version of those modules in a clone. It also appears where one module refers to the other.
+const cloneVersion = "<version>0-SNAPSHOT</version>"
 
-// starter builds the jar of the Spring Boot starter. Its POM is inside, so `mvn install:install-file` needs nothing else.
-// The other files of a release need only Go, so without Maven the jar is left out.
+// starter builds the jars of the Spring Boot starter. Each has its POM inside, so `mvn install:install-file` needs nothing
+// else. The other files of a release need only Go, so without Maven the jars are left out.
 func (s source) starter(ctx context.Context, dir string) error {
 	if _, err := exec.LookPath("mvn"); err != nil {
-		fmt.Printf("WARNING: the release lacks %s: install Maven and a JDK 17, and build again\n", starterArtifact)
+		fmt.Println("WARNING: the release lacks the Spring Boot starter: install Maven and a JDK 17, and build again")
 		return nil
 	}
-	module := filepath.Join(s.dir, "java")
 	version := strings.TrimPrefix(s.version, "v")
-	pom, err := os.ReadFile(filepath.Join(module, "pom.xml"))
+	for _, module := range starterModules {
+		if err := setMavenVersion(filepath.Join(s.dir, module, "pom.xml"), version); err != nil {
+			return err
+		}
+	}
+	_, err := output(ctx, s.dir, "mvn", "--batch-mode", "--quiet", "-Dproject.build.outputTimestamp="+s.time.Format(time.RFC3339), "package")
 	if err != nil {
 		return err
 	}
-	pom = starterVersion.ReplaceAll(pom, []byte("  <version>"+version+"</version>"))
-	if err := os.WriteFile(filepath.Join(module, "pom.xml"), pom, 0o644); err != nil {
-		return err
+	for artifact, module := range starterModules {
+		name := artifact + "-" + version + ".jar"
+		jar, err := os.ReadFile(filepath.Join(s.dir, module, "target", name))
+		if err != nil {
+			return err
+		}
+		if err := os.WriteFile(filepath.Join(dir, name), jar, 0o644); err != nil {
+			return err
+		}
 	}
-	_, err = output(ctx, module, "mvn", "--batch-mode", "--quiet", "-P", "!checks", "-Dmaven.test.skip",
-		"-Dproject.build.outputTimestamp="+s.time.Format(time.RFC3339), "package")
+	return nil
+}
+
+func setMavenVersion(file, version string) error {
+	pom, err := os.ReadFile(file)
 	if err != nil {
 		return err
 	}
-	name := starterArtifact + "-" + version + ".jar"
-	jar, err := os.ReadFile(filepath.Join(module, "target", name))
-	if err != nil {
-		return err
-	}
-	return os.WriteFile(filepath.Join(dir, name), jar, 0o644)
+	return os.WriteFile(file, []byte(strings.ReplaceAll(string(pom), cloneVersion, "<version>"+version+"</version>")), 0o644)
 }

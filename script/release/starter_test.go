@@ -14,7 +14,7 @@ import (
 )
 
 // A project outside of the clone gets the starter as the manual says, from the clone or from a release, and uses it. The
-// short form only sees that the manual names the module as its POM does.
+// short form only sees that the manual names the module as its POM does, and that a release can replace the versions.
 func TestAProjectUsesTheStarter(t *testing.T) {
 	root := treeRoot(t)
 	dependency := regexp.MustCompile("(?s)```xml\n(.*?)```").FindStringSubmatch(read(t, root, "docs/java.md"))[1]
@@ -23,7 +23,9 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 		own := regexp.MustCompile("<" + element + ">.*").FindString(pom)
 		assert.Contains(t, dependency, own)
 	}
-	require.Len(t, starterVersion.FindAllString(pom, -1), 1)
+	for artifact, module := range starterModules {
+		assert.Regexp(t, "<artifactId>"+artifact+"</artifactId>\\s*"+cloneVersion, read(t, root, module, "pom.xml"))
+	}
 	if !*long {
 		return
 	}
@@ -33,14 +35,17 @@ func TestAProjectUsesTheStarter(t *testing.T) {
 	t.Run("from the clone", func(t *testing.T) {
 		mvn := mavenWithoutQiao(t)
 		mvn(repository, "install")
-		placeOrder(t, qiao, mvn, dependency)
+		useBothStarters(t, qiao, mvn, dependency)
 	})
 	t.Run("from a release", func(t *testing.T) {
-		jar, again := releasedJar(t, repository), releasedJar(t, repository)
-		require.True(t, read(t, jar) == read(t, again), "two builds differ") // Equal would print them
+		release, again := releasedJars(t, repository), releasedJars(t, repository)
 		mvn := mavenWithoutQiao(t)
-		mvn(t.TempDir(), "org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file", "-Dfile="+jar)
-		placeOrder(t, qiao, mvn, strings.Replace(dependency, "0-SNAPSHOT", strings.TrimPrefix(version, "v"), 1))
+		for artifact := range starterModules {
+			jar := artifact + "-0.9.1.jar"
+			require.True(t, read(t, release, jar) == read(t, again, jar), "two builds of %s differ", jar) // Equal would print them
+			mvn(t.TempDir(), "org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file", "-Dfile="+filepath.Join(release, jar))
+		}
+		useBothStarters(t, qiao, mvn, strings.Replace(dependency, "0-SNAPSHOT", strings.TrimPrefix(version, "v"), 1))
 	})
 }
 
@@ -60,12 +65,12 @@ func succeed(t *testing.T, dir, name string, args ...string) {
 	require.NoError(t, err)
 }
 
-func releasedJar(t *testing.T, repository string) string {
+func releasedJars(t *testing.T, repository string) (dir string) {
 	src, err := checkOut(t.Context(), repository, version, filepath.Join(t.TempDir(), "source"))
 	require.NoError(t, err)
-	dir := t.TempDir()
+	dir = t.TempDir()
 	require.NoError(t, src.starter(t.Context(), dir))
-	return filepath.Join(dir, "qiao-spring-boot-starter-0.9.1.jar")
+	return dir
 }
 
 // maven runs goals in a directory.
@@ -91,12 +96,21 @@ func mavenWithoutQiao(t *testing.T) maven {
 	}
 }
 
-// placeOrder builds and runs an application with the dependency, and finds its transaction by the business key.
-func placeOrder(t *testing.T, qiao string, mvn maven, dependency string) {
+// useBothStarters runs the application in testdata/spring with the manual's dependency, and again after a change to io.seata.
+func useBothStarters(t *testing.T, qiao string, mvn maven, dependency string) {
+	const placeholder = "<!-- the manual's dependency -->"
+	placeOrder(t, qiao, mvn, strings.NewReplacer(placeholder, dependency))
+	dependency = strings.Replace(dependency, "qiao-spring-boot-starter", "qiao-spring-boot-starter-io-seata", 1)
+	placeOrder(t, qiao, mvn, strings.NewReplacer(placeholder, dependency, "org.apache.seata", "io.seata", "2.5.0", "2.0.0"))
+}
+
+// placeOrder edits, builds and runs the application, and finds its transaction by the business key.
+func placeOrder(t *testing.T, qiao string, mvn maven, edits *strings.Replacer) {
 	project := t.TempDir()
 	require.NoError(t, os.CopyFS(project, os.DirFS("testdata/spring")))
-	pom := strings.Replace(read(t, project, "pom.xml"), "<!-- the manual's dependency -->", dependency, 1)
-	require.NoError(t, os.WriteFile(filepath.Join(project, "pom.xml"), []byte(pom), 0o600))
+	for _, file := range []string{"pom.xml", "src/main/java/user/Orders.java"} {
+		require.NoError(t, os.WriteFile(filepath.Join(project, file), []byte(edits.Replace(read(t, project, file))), 0o600))
+	}
 	mvn(project, "package")
 
 	address := startCoordinator(t, qiao)
