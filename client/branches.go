@@ -113,7 +113,7 @@ func (b branches) registerAt(ctx context.Context, l *link, id string, generation
 // phase-two requests. In other modes a duplicate branch would be confirmed twice, so remaining doubt prevents the
 // commit.
 func (b branches) RegisterBranch(ctx context.Context, r rm.Registration) (int64, error) {
-	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(r.XID); err != nil {
+	if err := inflight.CallerTimeoutOf(ctx).AdmitBranch(ctx, r.XID); err != nil {
 		return 0, fmt.Errorf("register branch: %w", err)
 	}
 	messages := new([2]protocol.BranchRegister) // in one allocation

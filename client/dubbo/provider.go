@@ -32,6 +32,7 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 			received.Add(key, value)
 		}
 	}
+	asynchronous := isAsynchronous(inv)
 	// The map is also the one that the handler's own calls forward, and that
 	// dubbo-go sends back with the answer.
 	removeTransaction(inv.Attachments())
@@ -42,8 +43,11 @@ func (f providerFilter) Invoke(ctx context.Context, next base.Invoker, inv base.
 	}
 	deadline := consumerDeadline(ctx, next, inv)
 	watch(ctx, in, deadline, next, inv)
-	ctx, end := limitLockWaits(ctx, deadline, inv)
-	defer end()
+	if !asynchronous {
+		var end func()
+		ctx, end = limitLockWaits(ctx, deadline)
+		defer end()
+	}
 	sent := slices.Collect(maps.Keys(inv.Attachments()))
 	var answer result.Result
 	receipt, err := in.Run(ctx, func() error {

@@ -3,13 +3,16 @@ package dubbo
 import (
 	"context"
 	"strconv"
+	"strings"
 	"time"
 
 	"dubbo.apache.org/dubbo-go/v3/common/constant"
 	"dubbo.apache.org/dubbo-go/v3/protocol/base"
 
+	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/preset"
+	"github.com/qiao-tx/qiao/protocol/ext"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -35,9 +38,9 @@ func consumerDeadline(ctx context.Context, next base.Invoker, inv base.Invocatio
 //
 // A call without a transaction may start a long job whose consumer ignores its time-out. It looks like any other call,
 // so its waits are limited only under the safeguard TimelyConflicts.
-func limitLockWaits(ctx context.Context, deadline time.Time, inv base.Invocation) (_ context.Context, end func()) {
+func limitLockWaits(ctx context.Context, deadline time.Time) (_ context.Context, end func()) {
 	applies := xid.FromContext(ctx) != "" || xid.Owner(ctx) == "" && preset.OfProcess().Has(preset.TimelyConflicts)
-	if deadline.IsZero() || !applies || isAsynchronous(inv) {
+	if deadline.IsZero() || !applies {
 		return ctx, func() {}
 	}
 	return inflight.WithCallerTimeout(ctx, deadline)
@@ -46,5 +49,8 @@ func limitLockWaits(ctx context.Context, deadline time.Time, inv base.Invocation
 // isAsynchronous reports whether the consumer says that it does not wait for the reply. dubbo-go hides the protocol's
 // own flag for one-way calls from filters, so only attachments tell.
 func isAsynchronous(inv base.Invocation) bool {
-	return inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" || inv.GetAttachmentWithDefaultValue("return", "") == "false"
+	call := inv.GetAttachmentWithDefaultValue(carry.KeyCall, "")
+	return inv.GetAttachmentWithDefaultValue(constant.AsyncKey, "") == "true" ||
+		inv.GetAttachmentWithDefaultValue("return", "") == "false" ||
+		strings.Contains(call, ext.WithCallTimeout("", ext.MaxCallTimeout)) // from Java with the starter
 }

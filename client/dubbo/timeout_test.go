@@ -199,6 +199,9 @@ func TestAnAttemptDoesNotBeginToWriteAfterTheTimeout(t *testing.T) {
 		_, buyer := s.begin()
 		more[xid.Key] = buyer.XID()
 		more["timeout"] = "1"
+		if parameters, ok := more[carry.KeyCall].(string); ok {
+			more[carry.KeyCall] = buyer.XID() + parameters + ";to=stock%2Ftake"
+		}
 		err := provide(t.Context(), t, "dubbo", more, func(ctx context.Context) error {
 			require.NoError(t, before(ctx))
 			awaitTimeout()
@@ -220,7 +223,9 @@ func TestAnAttemptDoesNotBeginToWriteAfterTheTimeout(t *testing.T) {
 		_, call := carry.Send(ctx, "points/add", nil)
 		return call.Done(nil)
 	}), "after a call")
-	assert.Equal(t, 7, s.left())
+	assert.NoError(t, attempt(map[string]any{carry.KeyCall: ";timeout=86400000"}, nothing), "a one-way call of the starter")
+	assert.NoError(t, attempt(map[string]any{carry.KeyCall: ";checked=1"}, nothing), "a checked transaction refuses the orphan itself")
+	assert.Equal(t, 5, s.left())
 }
 
 func TestAProviderThatBeginsTheTransaction(t *testing.T) {

@@ -6,6 +6,9 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/hazard"
+	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
 // maxReplyMargin caps the time that a handler keeps for its reply after a wait for row locks.
@@ -65,16 +68,25 @@ func (t *CallerTimeout) callerWaits() bool {
 
 // AdmitBranch returns ErrCallerTimedOut if the caller has timed out, and the handler has neither registered a branch of
 // transaction xid nor made a call. A handler that has done part of its work may finish it, because the retry of an
-// idempotent service may count on that.
-func (t *CallerTimeout) AdmitBranch(xid string) error {
+// idempotent service may count on that. So may a handler in a checked transaction: its branch is an orphan, and the
+// rollback that follows is safer than a commit without it.
+//
+// A refusal is reported, because the caller may have counted on the write after all, as with a one-way call.
+func (t *CallerTimeout) AdmitBranch(ctx context.Context, xid string) error {
 	if t == nil || t.scope == nil || t.scope.call.XID != xid || t.ended.Load() || time.Now().Before(t.deadline) {
 		return nil
 	}
-	s := t.scope
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.branches > 0 || len(s.calls) > 0 || s.handedOn {
+	if t.scope.Checked() || t.scope.hasStarted() {
 		return nil
 	}
+	cause := "a write was refused, because the caller had timed out and may have repeated the call"
+	hazard.Report(ctx, ext.Hazard{Kind: ext.HazardLateWrite, XID: xid, Cause: cause})
 	return fmt.Errorf("%w (its time-out was %v)", ErrCallerTimedOut, max(t.timeout, 0).Round(time.Millisecond))
+}
+
+// hasStarted reports whether the scope has registered a branch, or has passed the transaction to another service.
+func (s *Scope) hasStarted() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.branches > 0 || len(s.calls) > 0 || s.handedOn
 }

@@ -70,7 +70,7 @@ func ParseCall(text string) (c Call) {
 const MaxCallTimeout = 24 * time.Hour
 
 // WithCallTimeout appends the parameter timeout to a value of Qiao-Call. It says how long after the request's arrival
-// the caller gives up. Only the Java starter reads it, so Call has no field for it.
+// the caller gives up. It is meant for the Java starter, so Call has no field for it.
 func WithCallTimeout(call string, timeout time.Duration) string {
 	return call + ";timeout=" + strconv.FormatInt(max(min(timeout, MaxCallTimeout).Milliseconds(), 1), 10)
 }

@@ -76,6 +76,8 @@ func testQueue(t *testing.T, on stack) {
 	t.Run("connection for the rollback", q.testSpareConnection)
 	t.Run("unrelated transactions", q.testUnrelated)
 	t.Run("unknown deadline", q.testUnknownDeadline)
+	t.Run("burst", q.testBurst)
+	t.Run("large batch", q.testLargeBatch)
 	t.Run("one row", q.testOneRow)
 	s.checkBooks(t)
 }
@@ -327,18 +329,21 @@ func (q queueTest) testUnrelated(t *testing.T) {
 				return q.inJava(q.java)(ctx, o)
 			}
 			go func() { results <- q.sell(t.Context(), place, onOneRow(callers, style, 0, times(callers))) }()
-			first := q.waiting(t, 1)[0]
 			require.Eventually(t, func() bool {
 				page, err := q.operator.Waits(t.Context())
 				return err == nil && len(page.Items) >= poolSize-1 || cutShort.Load()
 			}, time.Minute, 5*time.Millisecond, "the waiters do not fill the pool")
+			early := map[string]bool{}
+			for _, w := range q.waiting(t, 1) {
+				early[w.XID] = true
+			}
 
 			require.NoError(t, q.inJava(q.java)(t.Context(), order{style: style, account: 2}))
 			q.sold.Add(1)
 			page, err := q.operator.Waits(t.Context())
 			require.NoError(t, err)
-			stillWaits := slices.ContainsFunc(page.Items, func(w operator.Wait) bool { return w.XID == first.XID })
-			assert.True(t, stillWaits, "the unrelated order had to wait until the first waiter gave up")
+			stillWait := slices.ContainsFunc(page.Items, func(w operator.Wait) bool { return early[w.XID] })
+			assert.True(t, stillWait, "the unrelated order had to wait until the waiters gave up")
 
 			require.NoError(t, holder.Rollback(t.Context()))
 			assert.Positive(t, (<-results).committed)
@@ -347,7 +352,7 @@ func (q queueTest) testUnrelated(t *testing.T) {
 	}
 }
 
-// testUnknownDeadline: for a caller that sends only the XID, a statement gives up about when Seata's polling would.
+// testUnknownDeadline: for a caller that sends only the XID, a statement does not queue, and Seata's polling fails it.
 // A waiter whose caller is known to be patient began earlier, and outlasts it.
 func (q queueTest) testUnknownDeadline(t *testing.T) {
 	lock := text("SELECT money FROM account WHERE id = 2 FOR UPDATE")
@@ -377,13 +382,31 @@ func (q queueTest) testUnknownDeadline(t *testing.T) {
 	}
 }
 
+// testBurst: orders that keep one row for longer than the queue's limit in all do not fail, since their line moves.
+func (q queueTest) testBurst(t *testing.T) {
+	const orders, payment = 50, 80 * time.Millisecond
+	more := times(orders)
+	burst := load{orders, func(int) (order, bool) { return order{style: "transactional", account: 1, payment: payment}, more() }}
+	assert.Empty(t, q.sell(t.Context(), q.inJava(q.java), burst).failures)
+	q.checkBooks(t)
+}
+
+// testLargeBatch: Seata repeats the condition for each entry of a batch, which is too deep for its parser.
+func (q queueTest) testLargeBatch(t *testing.T) {
+	batch := sqlStep{SQL: "UPDATE account SET money = money - 1 WHERE id = ?"}
+	for id := range 8000 {
+		batch.Arguments = append(batch.Arguments, []any{stockAccounts + id})
+	}
+	assert.Equal(t, outcome{results: []string{"8000"}}, <-q.run(t, q.begin(t), committed(batch)...))
+}
+
 // testOneRow checks the books after a rush. How many orders fail depends on the machine, so BenchmarkStarter tells that.
 func (q queueTest) testOneRow(t *testing.T) {
 	for _, style := range orderStyles {
 		ofGo := make(chan sales)
 		go func() { ofGo <- q.sell(t.Context(), q.inGo, onOneRow(4, "transactional", 0, times(8))) }()
 		ofJava := q.sell(t.Context(), q.inJava(q.java), onOneRow(16, style, 0, times(32)))
-		t.Logf("%s: Java %s; Go %s", style, ofJava, <-ofGo)
+		t.Logf("%s: Java %s %v; Go %s", style, ofJava, ofJava.failures, <-ofGo)
 		assert.Positive(t, ofJava.committed, style)
 		q.checkBooks(t)
 	}

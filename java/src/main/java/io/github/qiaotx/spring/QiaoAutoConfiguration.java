@@ -2,7 +2,6 @@ package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.lock.DataSources;
 import io.github.qiaotx.spring.seata.Coordinator;
-import io.github.qiaotx.spring.seata.RequestMerging;
 import org.apache.seata.core.model.TransactionManager;
 import org.apache.seata.tm.TransactionManagerHolder;
 import org.springframework.beans.factory.SmartInitializingSingleton;
@@ -40,7 +39,6 @@ public class QiaoAutoConfiguration {
         static BeanFactoryPostProcessor qiaoSeataSetup(Environment environment) {
             return beans -> {
                 QiaoProperties properties = QiaoProperties.of(environment);
-                RequestMerging.turnOff();
                 Coordinator.enable();
                 DataSources.enableQueue(properties.lockWait());
                 TransactionManager seata = TransactionManagerHolder.get();

@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring;
 
+import io.github.qiaotx.spring.call.Delays;
 import io.github.qiaotx.spring.call.ManualRollback;
 import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.HiddenError;
@@ -78,13 +79,14 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (name != null && name.startsWith(Constants.SAGA_TRANS_NAME_PREFIX)) { // its steps may be repeated
             return seata.begin(application, group, name, timeout);
         }
+        boolean wasInUse = Coordinator.inUse();
         String key = TransactionalMethods.businessKey().orElse("");
         try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, "qiao-checked", flag(), "qiao-key", key)) {
             String xid = seata.begin(application, group, name, timeout);
             if (checked && !exchange.answer().containsKey("qiao-compared")) {
                 throw refuseBegin(xid, "qiao.checked");
             }
-            if (Coordinator.inUse()) {
+            if (wasInUse || Coordinator.inUse()) { // the begin may have made the first connection
                 track(Scope.ofInitiator(xid, checked, Caller.current()), timeout);
             } else if (refuseHiddenErrors) {
                 throw refuseBegin(xid, "qiao.refuse-hidden-errors");
@@ -143,7 +145,10 @@ final class ReceiptTransactionManager implements TransactionManager {
             Hazard.REFUSED_COMMIT.report(xid, hidden.get().toString());
             throw new CommitRefusedException(xid, hidden.get() + HIDDEN_ERROR_REMEDY);
         }
-        if (checked && Coordinator.problem().isPresent() && rollsBack(xid, "")) {
+        if (scope.caller().isLateBecauseOfDelay() && rollsBack(xid, Delays.CAUSE)) {
+            throw new CommitRefusedException(xid, Delays.CAUSE + "; give the call a longer time-out");
+        }
+        if (Coordinator.problem().isPresent() && checked && rollsBack(xid, "")) {
             throw new CommitRefusedException(xid, cannotCheck("qiao.checked"));
         }
         try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, commitHead(scope, receipt))) {

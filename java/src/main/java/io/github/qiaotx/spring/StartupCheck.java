@@ -2,7 +2,6 @@ package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.lock.DataSources;
 import io.github.qiaotx.spring.seata.Coordinator;
-import io.github.qiaotx.spring.seata.RequestMerging;
 import java.util.List;
 import java.util.Optional;
 import java.util.StringJoiner;
@@ -47,7 +46,6 @@ final class StartupCheck implements SmartInitializingSingleton {
             Coordinator.warnOnce();
             return;
         }
-        RequestMerging.keepOff();
         logFeatures();
     }
 

@@ -4,6 +4,7 @@ import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Scope;
 import io.github.qiaotx.spring.receipt.Scopes;
 import io.github.qiaotx.spring.seata.Exchange;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.seata.core.protocol.transaction.GlobalRollbackRequest;
 import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
@@ -13,30 +14,37 @@ import org.slf4j.LoggerFactory;
 /**
  * Keeps the lock queue from causing a double write by making a request late.
  *
- * <p>A request is <em>delayed</em> if it, or a service that it has called, has queued for longer than Seata's client
- * polls. Without the starter it would have failed at that point. With the starter it goes on, and may write and then miss
- * its caller's deadline. The caller would repeat it, so the transaction is rolled back just before the deadline.
+ * <p>A request is <em>delayed</em> if it, or a service that it has called, has waited in the queue. It may get its rows
+ * in time, write, and then miss its caller's deadline, so that the caller repeats it. In an unchecked transaction both
+ * attempts would commit, so the transaction is rolled back just before the deadline. A request that has begun the
+ * transaction itself is refused at its commit instead.
  */
 public final class Delays {
     private static final Logger LOG = LoggerFactory.getLogger(Delays.class);
-    private static final String CAUSE = "a call has queued for rows, and could then not reply before its time-out";
+    public static final String CAUSE = "a call has queued for rows, and could then not reply before its time-out";
+
+    /** A shorter wait is lost in the noise of a request's duration. */
+    private static final long MIN_MILLIS = 20;
 
     private Delays() {}
 
     /** Returns the caller for whom the current thread works in a transaction. */
     public static Caller callerOf(String xid) {
-        return Scopes.current(xid).map(Scope::caller).orElseGet(Caller::unknown);
+        return Scopes.current(xid).map(Scope::caller).orElseGet(() -> Caller.of(Caller.UNKNOWN));
     }
 
-    /** Records that the current thread's work in a transaction is delayed. */
-    public static void record(String xid) {
-        Scopes.current(xid).ifPresent(Delays::record);
+    /** Records that the current thread's work in a transaction has been waiting since a value of {@link System#nanoTime}. */
+    public static void recordSince(String xid, long start) {
+        long millis = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
+        if (millis >= MIN_MILLIS) {
+            Scopes.current(xid).ifPresent(scope -> record(scope, millis));
+        }
     }
 
-    static void record(Scope scope) {
-        scope.markDelayed();
-        if (!scope.repetitionIsRefused()) {
-            scope.caller().rollBackIfLate(scope.xid(), () -> rollBack(scope.xid()));
+    static void record(Scope scope, long millis) {
+        scope.caller().addDelay(millis);
+        if (scope.repetitionWouldCommit()) {
+            scope.caller().whenLate(() -> rollBack(scope.xid()));
         }
     }
 

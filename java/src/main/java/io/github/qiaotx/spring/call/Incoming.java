@@ -66,8 +66,9 @@ public final class Incoming {
         }
         Call served = call.orElse(Call.of(xid));
         Caller caller = Caller.of(
-                timeout != Caller.UNKNOWN ? timeout : served.millis("timeout", Caller.UNKNOWN),
+                served.millis("timeout", timeout),
                 served.millis("wait", Caller.NEVER),
+                served.millis("deadline", Caller.NEVER),
                 served.checked());
         Scope scope = Scope.ofHandler(served, caller);
         Scopes.open(scope);

@@ -33,9 +33,9 @@ public final class Outgoing {
             }
             return Optional.empty();
         }
-        Scope scope = Scopes.current(xid).orElseGet(() -> Scope.ofHandler(Call.of(xid), Caller.unknown()));
+        Scope scope = Scopes.current(xid).orElseGet(() -> Scope.ofHandler(Call.of(xid), Caller.of(Caller.UNKNOWN)));
         OutgoingCall call = scope.call(name);
-        call.onDelay(() -> Delays.record(scope));
+        call.onDelay(millis -> Delays.record(scope, millis));
         if (AcceptedErrors.active()) {
             call.acceptErrors();
         }

@@ -2,8 +2,6 @@ package io.github.qiaotx.spring.caller;
 
 import io.github.qiaotx.spring.support.Background;
 import io.github.qiaotx.spring.support.Binding;
-import java.util.HashMap;
-import java.util.Map;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
@@ -17,7 +15,7 @@ import java.util.function.LongSupplier;
  * <p>All times are milliseconds, counted from the request's arrival.
  */
 public final class Caller {
-    /** The time-out of a caller that never gives up, and the queue limit of a request that has none. */
+    /** The time-out of a caller that never gives up, and any other limit that does not apply. */
     public static final long NEVER = TimeUnit.DAYS.toMillis(1);
 
     /** The time-out of a caller that has not said when it gives up. */
@@ -29,51 +27,64 @@ public final class Caller {
     /** The request and the reply are assumed to travel for a tenth of the time-out, but no longer than this. */
     private static final long MAX_TIME_IN_TRANSIT = 100;
 
+    /** How long Seata's client polls for a lock by default, before it fails the statement. */
+    private static final long SEATA_POLLING = 300;
+
     private static final ThreadLocal<Caller> BOUND = new ThreadLocal<>();
 
     private final LongSupplier clock;
     private final long timeout;
+
+    /** When waits for rows end. */
     private final long queueLimit;
-    private final Map<String, Future<?>> rollbackByXid = new HashMap<>();
+
+    /** When a reply is too late for this caller, or for one further up. */
+    private final long replyLimit;
+
+    /** How long the request, and the services that it has called, have queued. */
+    private long delay;
+
+    private Future<?> lateAction;
     private volatile boolean answered;
 
-    Caller(long timeout, long queueLimit, LongSupplier clock) {
+    Caller(long timeout, long upstreamQueueLimit, long upstreamReplyLimit, boolean checked, LongSupplier clock) {
+        long ownQueueLimit = NEVER;
+        long ownReplyLimit = NEVER;
+        if (timeout == UNKNOWN) {
+            ownQueueLimit = checked ? NEVER : 0;
+        } else if (timeout < NEVER) {
+            ownQueueLimit = timeout - Math.min(timeout / 2, MAX_TIME_FOR_WORK);
+            ownReplyLimit = timeout - Math.min(timeout / 10, MAX_TIME_IN_TRANSIT);
+        }
         this.clock = clock;
-        this.timeout = timeout;
-        this.queueLimit = queueLimit;
+        this.timeout = timeout == UNKNOWN ? NEVER : timeout;
+        this.queueLimit = Math.min(ownQueueLimit, upstreamQueueLimit);
+        this.replyLimit = Math.min(ownReplyLimit, upstreamReplyLimit);
     }
 
     /**
      * Describes the caller of a request that has just arrived.
      *
      * @param timeout when the caller gives up, {@link #NEVER} or {@link #UNKNOWN}
-     * @param upstreamLimit the queue limit that the caller has passed on from its own callers, or {@link #NEVER}
+     * @param upstreamQueueLimit the caller's own {@link #timeToQueue}, or {@link #NEVER}
+     * @param upstreamReplyLimit the caller's own {@link #timeToReply}, or {@link #NEVER}
      * @param checked whether the request has joined a checked transaction, which rolls back if a call writes twice
      */
-    public static Caller of(long timeout, long upstreamLimit, boolean checked) {
+    public static Caller of(long timeout, long upstreamQueueLimit, long upstreamReplyLimit, boolean checked) {
         long arrival = System.nanoTime();
-        return new Caller(
-                timeout == UNKNOWN ? NEVER : timeout,
-                Math.min(queueLimit(timeout, checked), upstreamLimit),
-                () -> TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - arrival));
+        LongSupplier clock = () -> TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - arrival);
+        return new Caller(timeout, upstreamQueueLimit, upstreamReplyLimit, checked, clock);
     }
 
-    /** Describes the caller of work that belongs to no known request. It could give up at any time. */
-    public static Caller unknown() {
-        return of(UNKNOWN, NEVER, false);
-    }
-
-    static long queueLimit(long timeout, boolean checked) {
-        if (timeout == UNKNOWN) {
-            return checked ? NEVER : 0;
-        }
-        return timeout >= NEVER ? NEVER : timeout - Math.min(timeout / 2, MAX_TIME_FOR_WORK);
+    /** Describes the caller of a request that has joined no transaction. */
+    public static Caller of(long timeout) {
+        return of(timeout, NEVER, NEVER, false);
     }
 
     /** Returns the caller of the request that the current thread handles, or else one that never gives up. */
     public static Caller current() {
         Caller bound = BOUND.get();
-        return bound != null ? bound : of(NEVER, NEVER, false);
+        return bound != null ? bound : of(NEVER);
     }
 
     /** Declares that the current thread handles this caller's request. */
@@ -83,45 +94,58 @@ public final class Caller {
 
     /** Returns how much longer the request, and the services that it calls, may queue for rows; or {@link #NEVER}. */
     public long timeToQueue() {
-        return queueLimit >= NEVER ? NEVER : Math.max(queueLimit - clock.getAsLong(), 0);
+        return timeUntil(queueLimit);
     }
 
-    /**
-     * Returns how long a statement may wait now.
-     *
-     * @param polling how long Seata's client would poll without the starter. A wait of that length adds no risk, so it
-     *     is allowed past the queue limit. Even then it ends before the caller gives up.
-     */
-    public long allowedWait(long polling) {
-        long wait = Math.max(timeToQueue(), polling);
-        long timeToReply = timeToReply();
-        return timeToReply > 0 ? Math.min(wait, timeToReply) : polling;
+    /** Returns whether the request could not queue from the start, as for an unknown time-out. */
+    public boolean forbidsQueueing() {
+        return queueLimit == 0;
+    }
+
+    /** Returns the time until a reply is too late, or {@link #NEVER}. */
+    public long timeToReply() {
+        return answered ? NEVER : timeUntil(replyLimit);
+    }
+
+    private long timeUntil(long limit) {
+        return limit >= NEVER ? NEVER : Math.max(limit - clock.getAsLong(), 0);
     }
 
     /** Returns whether the caller has certainly stopped waiting for the reply. */
     public boolean hasGivenUp() {
-        return hasDeadline() && clock.getAsLong() >= timeout;
+        return !answered && timeout < NEVER && clock.getAsLong() >= timeout;
     }
 
-    /** Has a transaction rolled back just before the caller gives up, unless the reply has begun by then. */
-    public synchronized void rollBackIfLate(String xid, Runnable rollback) {
-        if (hasDeadline()) {
-            rollbackByXid.computeIfAbsent(xid, unused -> Background.after(timeToReply(), rollback));
+    /** Records the time that the request, or a service that it has called, has spent in the queue. */
+    public synchronized void addDelay(long millis) {
+        delay += millis;
+    }
+
+    public synchronized long delay() {
+        return delay;
+    }
+
+    /**
+     * Returns whether a reply would be too late now, and the queue is to blame: without it, the request would have been
+     * in time or would have failed. A long job whose caller ignores the time-out is late for another reason.
+     */
+    public synchronized boolean isLateBecauseOfDelay() {
+        return delay > 0 && timeToReply() == 0 && (delay > SEATA_POLLING || clock.getAsLong() - delay < timeout);
+    }
+
+    /** Runs an action just before a reply is too late, unless the reply has begun by then. Only the first action counts. */
+    public synchronized void whenLate(Runnable action) {
+        long time = timeToReply();
+        if (lateAction == null && time < NEVER) {
+            lateAction = Background.after(time, action);
         }
     }
 
     /** Records that the reply has begun, so that the caller's time-out is no longer a concern. */
     public synchronized void answered() {
         answered = true;
-        rollbackByXid.values().forEach(rollback -> rollback.cancel(false));
-    }
-
-    private boolean hasDeadline() {
-        return timeout < NEVER && !answered;
-    }
-
-    /** Returns the time until a reply is too late. It is negative after that. */
-    private long timeToReply() {
-        return hasDeadline() ? timeout - Math.min(timeout / 10, MAX_TIME_IN_TRANSIT) - clock.getAsLong() : NEVER;
+        if (lateAction != null) {
+            lateAction.cancel(false);
+        }
     }
 }

@@ -2,11 +2,8 @@ package io.github.qiaotx.spring.dubbo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import io.github.qiaotx.spring.caller.Caller;
 import java.util.Locale;
 import java.util.Map;
-import java.util.regex.Pattern;
-import org.apache.dubbo.common.constants.CommonConstants;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
 import org.apache.dubbo.rpc.RpcContext;
@@ -19,7 +16,6 @@ final class Attachments {
     /** The calling application, which Dubbo replaces when it forwards the other attachments. */
     static final String SENDER = "remote.application";
 
-    private static final Pattern POSITIVE = Pattern.compile("[1-9][0-9]{0,17}");
     private static final boolean DUBBO_3 = ClassUtils.hasMethod(RpcContext.class, "getServerAttachment");
 
     private Attachments() {}
@@ -30,16 +26,6 @@ final class Attachments {
         return DUBBO_3
                 ? RpcContext.getServerAttachment().getObjectAttachments()
                 : RpcContext.getContext().getObjectAttachments();
-    }
-
-    /** Returns the consumer's time-out in milliseconds, or {@link Caller#UNKNOWN}. Dubbo 2.7 does not send it. */
-    static long timeout(Invoker<?> invoker, Invocation invocation) {
-        // Triple parses the header grpc-timeout into an attribute. The protocol dubbo has an attachment.
-        Object value = invoker.getUrl().getProtocol().equals("tri")
-                ? invocation.get(CommonConstants.TIMEOUT_KEY)
-                : invocation.getObjectAttachment(CommonConstants.TIMEOUT_KEY);
-        String text = String.valueOf(value);
-        return POSITIVE.matcher(text).matches() ? Long.parseLong(text) : Caller.UNKNOWN;
     }
 
     /** Returns the text of an attachment, or null. */

@@ -1,6 +1,7 @@
 package io.github.qiaotx.spring.dubbo;
 
 import io.github.qiaotx.spring.call.Outgoing;
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Receipt;
@@ -17,6 +18,7 @@ import org.apache.dubbo.rpc.Filter;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
 import org.apache.dubbo.rpc.Result;
+import org.apache.dubbo.rpc.support.RpcUtils;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
 
@@ -37,8 +39,10 @@ public final class ConsumerFilter implements Filter {
         OutgoingCall call = begun.get();
         String sender = Objects.toString(Attachments.get(attachments, Attachments.SENDER), "");
         String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
+        // Dubbo sends its time-out with a one-way call too, although nobody waits for that or repeats it.
+        String timeout = RpcUtils.isOneway(invoker.getUrl(), invocation) ? ";timeout=" + Caller.NEVER : "";
         Attachments.remove(attachments, Call.HEADER);
-        invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + address);
+        invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + timeout + address);
         invocation.setAttachment(RootContext.KEY_XID, call.xid());
         try {
             return invokeKeepingXid(invoker, invocation)

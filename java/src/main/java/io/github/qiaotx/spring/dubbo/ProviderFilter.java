@@ -37,7 +37,7 @@ public final class ProviderFilter implements Filter {
         String xid = Attachments.get(attachments, RootContext.KEY_XID);
         // A call within the process runs on its caller's thread, and never times out.
         boolean local = invoker.getUrl().getProtocol().equals("injvm");
-        long timeout = local ? Caller.NEVER : Attachments.timeout(invoker, invocation);
+        long timeout = local ? Caller.NEVER : ConsumerTimeouts.of(invocation);
         if (xid != null && xid.equals(RootContext.getXID())) {
             return serve(Incoming.begin(target, xid, calls, timeout), invoker, invocation);
         }
@@ -51,7 +51,7 @@ public final class ProviderFilter implements Filter {
 
     /** The provider may begin a transaction itself. A retry after a time-out would then commit a second one. */
     private static Result serveWithoutXid(long timeout, Invoker<?> invoker, Invocation invocation) {
-        Caller caller = Caller.of(timeout, Caller.NEVER, false);
+        Caller caller = Caller.of(timeout);
         try (Binding unused = caller.bind()) {
             return invoker.invoke(invocation);
         } finally {

@@ -4,7 +4,6 @@ import feign.Capability;
 import feign.Client;
 import feign.Request;
 import feign.Response;
-import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Receipt;
@@ -39,7 +38,10 @@ public final class ReceiptCapability implements Capability {
         }
         OutgoingCall call = begun.get();
         headers.put(RootContext.KEY_XID, Collections.singletonList(call.xid()));
-        headers.put(Call.HEADER, Collections.singletonList(call.header() + ";timeout=" + timeout(options)));
+        headers.put(
+                Call.HEADER,
+                Collections.singletonList(
+                        call.header() + ";timeout=" + ReadTimeouts.orNever(options.readTimeoutMillis())));
         Request extended = Request.create(
                 request.httpMethod(),
                 request.url(),
@@ -55,12 +57,6 @@ public final class ReceiptCapability implements Capability {
             call.failed();
             throw e;
         }
-    }
-
-    /** Returns the read time-out, by which the called service limits its waits for rows. */
-    private static long timeout(Request.Options options) {
-        int millis = options.readTimeoutMillis();
-        return millis > 0 ? Math.min(millis, Caller.NEVER) : Caller.NEVER;
     }
 
     private static Response watched(Response response, OutgoingCall call) throws IOException {

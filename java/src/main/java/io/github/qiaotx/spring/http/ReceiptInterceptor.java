@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring.http;
 
+import io.github.qiaotx.spring.caller.Caller;
 import io.github.qiaotx.spring.receipt.Call;
 import io.github.qiaotx.spring.receipt.OutgoingCall;
 import io.github.qiaotx.spring.receipt.Receipt;
@@ -52,7 +53,8 @@ final class ReceiptInterceptor implements ClientHttpRequestInterceptor, Ordered 
         }
         OutgoingCall call = begun.get();
         headers.set(RootContext.KEY_XID, call.xid());
-        headers.set(Call.HEADER, call.header());
+        long timeout = ReadTimeouts.of(request);
+        headers.set(Call.HEADER, call.header() + (timeout == Caller.UNKNOWN ? "" : ";timeout=" + timeout));
         try {
             ClientHttpResponse response = execution.execute(new OneXid(request), body);
             HttpCalls.settle(call, status(response), receipts(response));

@@ -16,6 +16,7 @@ import java.util.concurrent.locks.Lock;
 import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BooleanSupplier;
 import java.util.function.IntSupplier;
+import java.util.function.LongSupplier;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
@@ -26,11 +27,14 @@ import java.util.stream.Collectors;
  *   <li>Waiters may keep half of the pool's connections. Further ones give theirs back if they can.
  *   <li>Those that cannot may keep all connections but one, which the row's holder needs to go on or to roll back. The
  *       gate then holds new global transactions back, in the order of their arrival.
- *   <li>If it has held one back for too long, the pool is <em>rationed</em>: the waits beyond the half are cut short, and
- *       the gate opens. That lasts until a wait is granted, or none is left.
+ *   <li>If it has held one back for too long, the pool is <em>rationed</em>: the waits beyond the half are cut short.
+ *       That lasts until a wait is granted, or none is left.
  * </ul>
  */
 final class ConnectionGate {
+    /** How long the gate holds a transaction back before it rations the pool. */
+    private static final long MAX_DELAY_MILLIS = 1000;
+
     private static final int REMEMBERED_ROWS = 10_000;
 
     /** A statement that keeps its connection while it waits. A lookup of keys has no rows. */
@@ -48,6 +52,7 @@ final class ConnectionGate {
     }
 
     private final IntSupplier poolSize;
+    private final LongSupplier maxDelay;
     private final Lock lock = new ReentrantLock();
     private final Condition changed = lock.newCondition();
     private final List<Thread> arrivals = new ArrayList<>();
@@ -59,23 +64,32 @@ final class ConnectionGate {
             return size() > REMEMBERED_ROWS;
         }
     };
+    private final Backlog backlog = new Backlog();
     private boolean rationed;
 
     ConnectionGate(IntSupplier poolSize) {
+        this(poolSize, () -> MAX_DELAY_MILLIS);
+    }
+
+    ConnectionGate(IntSupplier poolSize, LongSupplier maxDelay) {
         this.poolSize = poolSize;
+        this.maxDelay = maxDelay;
     }
 
     /**
      * Returns a connection for a global transaction. {@link #leave} follows its close.
      *
-     * @param patienceMillis how long the gate may hold the caller back. After that the pool alone decides.
+     * @param patienceMillis how long the caller can be held back at most. After that the pool alone decides.
      */
     Connection enter(String xid, long patienceMillis, Action<Connection> checkout) throws Throwable {
-        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(patienceMillis);
+        long now = System.nanoTime();
+        long rationTime = now + TimeUnit.MILLISECONDS.toNanos(maxDelay.getAsLong());
+        // Rationing frees connections within moments. Callers that all rushed in instead would take the last one.
+        long deadline = now + TimeUnit.MILLISECONDS.toNanos(Math.min(patienceMillis, 2 * maxDelay.getAsLong()));
         change(() -> arrivals.add(Thread.currentThread()));
         try {
             while (true) {
-                change(() -> awaitTurn(xid, deadline));
+                change(() -> awaitTurn(xid, rationTime, deadline));
                 Connection connection = checkout.run();
                 if (locked(() -> admit(xid, connection, deadline))) {
                     return connection;
@@ -141,7 +155,16 @@ final class ConnectionGate {
         }
     }
 
-    // The methods from here to size() require the lock.
+    boolean hasWaiters() {
+        return locked(() -> !waits.isEmpty());
+    }
+
+    /** Returns the lines of this pool's waiters. */
+    Backlog backlog() {
+        return backlog;
+    }
+
+    // The methods from here to isAwaited require the lock.
 
     private boolean mayWaitForRows(Wait wait, boolean canGiveBack) {
         if (rowWaits().size() < half()) {
@@ -170,17 +193,25 @@ final class ConnectionGate {
         rationed &= !rowWaits().isEmpty();
     }
 
-    private void awaitTurn(String xid, long deadline) {
+    private void awaitTurn(String xid, long rationTime, long deadline) {
         try {
-            while (!mayEnter(xid)) {
-                if (changed.awaitNanos(deadline - System.nanoTime()) <= 0) {
-                    ration();
-                    return;
-                }
+            if (rationTime - deadline < 0 && !awaitOpening(xid, rationTime)) {
+                ration();
             }
+            awaitOpening(xid, deadline);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt(); // the pool reacts to it
         }
+    }
+
+    /** Returns false if the caller may not enter by the deadline. */
+    private boolean awaitOpening(String xid, long deadline) throws InterruptedException {
+        while (!mayEnter(xid)) {
+            if (changed.awaitNanos(deadline - System.nanoTime()) <= 0) {
+                return false;
+            }
+        }
+        return true;
     }
 
     /** Cuts the newest waits short, so that half of the pool is left for others. */
@@ -205,7 +236,6 @@ final class ConnectionGate {
 
     private boolean mayEnter(String xid) {
         return waits.isEmpty()
-                || rationed
                 || xidByConnection.size() + arrivals.indexOf(Thread.currentThread()) < size() - 1
                 || xidByConnection.containsValue(xid) // it would keep that connection meanwhile
                 || isAwaited(xid)
@@ -224,12 +254,12 @@ final class ConnectionGate {
         return waits.stream().flatMap(wait -> wait.rows.stream()).anyMatch(row -> xid.equals(xidByRow.get(row)));
     }
 
-    private int half() {
+    int half() {
         return size() / 2;
     }
 
     /** Some pools take a negative size for no limit. */
-    private int size() {
+    int size() {
         int size = poolSize.getAsInt();
         return size > 0 ? size : Integer.MAX_VALUE;
     }

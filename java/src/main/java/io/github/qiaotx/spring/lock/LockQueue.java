@@ -2,6 +2,7 @@ package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.seata.Coordinator;
 import io.github.qiaotx.spring.seata.Exchange;
+import io.github.qiaotx.spring.seata.SeataPackage;
 import io.github.qiaotx.spring.support.Background;
 import io.github.qiaotx.spring.support.Statistics;
 import java.util.Arrays;
@@ -47,6 +48,16 @@ final class LockQueue {
     /** Returns {@code qiao.lock-wait} in milliseconds. */
     long maxWait() {
         return maxWait;
+    }
+
+    /**
+     * Returns whether Seata is running the current statement. An application may bypass it on purpose, through
+     * {@code getPlainConnection}, and must not wait for global locks then. This reads the stack, so it is slow.
+     */
+    boolean isCalledBySeata() {
+        String executors = SeataPackage.NAME + ".rm.datasource.exec.";
+        return Arrays.stream(new Throwable().getStackTrace())
+                .anyMatch(frame -> frame.getClassName().startsWith(executors));
     }
 
     boolean available() {

@@ -90,7 +90,8 @@ final class LockingStatement {
             }
             return Optional.of(new LockingStatement((WhereRecognizer) parts.get(0), sql, dbType))
                     .filter(statement -> TABLE.matcher(statement.table).matches());
-        } catch (RuntimeException unreadable) { // such as the join that Seata makes for an update with joins
+        } catch (RuntimeException | StackOverflowError unreadable) {
+            // Examples are the join that Seata makes for an update with joins, and a large batch on a small stack.
             return Optional.empty();
         }
     }

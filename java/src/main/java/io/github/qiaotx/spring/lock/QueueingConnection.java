@@ -1,5 +1,7 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.call.Delays;
+import io.github.qiaotx.spring.lock.Backlog.Place;
 import io.github.qiaotx.spring.lock.Checkout.Handle;
 import io.github.qiaotx.spring.support.Proxies;
 import java.lang.reflect.InvocationHandler;
@@ -13,7 +15,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.BooleanSupplier;
+import java.util.function.LongPredicate;
 import java.util.regex.Pattern;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
@@ -33,6 +35,8 @@ final class QueueingConnection {
     private final Checkout checkout;
     private final RowFinder finder;
     private final ConnectionGate gate;
+    private final Backlog backlog;
+    private final long maxWait;
     private final Reservation reservation;
     private final Connection proxy = Proxies.create(Connection.class, this::onConnection);
 
@@ -48,6 +52,8 @@ final class QueueingConnection {
         this.checkout = checkout;
         this.finder = finder;
         this.gate = gate;
+        this.backlog = gate.backlog();
+        this.maxWait = queue.maxWait();
         this.reservation = new Reservation(queue, finder.resource());
     }
 
@@ -145,10 +151,10 @@ final class QueueingConnection {
         previous = query;
         previousValues = values;
         reservation.checkRepetition();
-        if (query.hasOwnWait() || !reservation.queues() || SeataPolling.failsFast()) {
+        String xid = RootContext.getXID();
+        if (query.hasOwnWait() || !reservation.queues(xid)) {
             return;
         }
-        String xid = RootContext.getXID();
         Set<String> rows = findRows(xid, query, values);
         if (!rows.isEmpty() && reservation.add(xid, rows, holdsLocks, this::await)) {
             gate.granted(xid, rows);
@@ -156,24 +162,45 @@ final class QueueingConnection {
     }
 
     private Set<String> findRows(String xid, LockingStatement query, List<Object> values) {
+        long start = System.nanoTime();
         try {
             return finder.find(checkout.connection(), xid, query, values);
         } catch (RuntimeException e) { // if something is wrong with the statement, the database says so
             LOG.debug("A statement on table {} runs without queueing", query.table(), e);
             reservation.giveUp(); // each further statement could lose as much time
             return Collections.emptySet();
+        } finally {
+            Delays.recordSince(xid, start);
         }
     }
 
     /** Waits with the connection, unless many do that already and this one can be given back. */
-    private WaitResult await(Set<String> rows, BooleanSupplier reserve, Runnable cancel) throws Throwable {
-        String xid = RootContext.getXID();
-        Optional<WaitResult> result = gate.awaitRows(xid, rows, reserve, cancel, !checkout.isPinned());
-        if (result.isPresent()) {
-            return result.get();
+    private WaitResult await(Set<String> rows, long backlogLimit, LongPredicate reserve, Runnable cancel)
+            throws Throwable {
+        Place place = backlog.join(rows);
+        WaitResult result = WaitResult.REFUSED;
+        try {
+            String xid = RootContext.getXID();
+            boolean canGiveBack = !checkout.isPinned();
+            Optional<WaitResult> withConnection = canGiveBack && place.position() >= gate.half()
+                    ? Optional.empty()
+                    : gate.awaitRows(xid, rows, () -> reserve.test(maxWait), cancel, canGiveBack);
+            result = withConnection.isPresent()
+                    ? withConnection.get()
+                    : awaitWithoutConnection(xid, place, backlogLimit, reserve);
+            return result;
+        } finally {
+            place.leave(result == WaitResult.GRANTED);
         }
+    }
+
+    private WaitResult awaitWithoutConnection(String xid, Place place, long backlogLimit, LongPredicate reserve)
+            throws Throwable {
         gate.leave(checkout.connection());
-        boolean granted = checkout.withoutConnection(reserve::getAsBoolean);
+        boolean granted = checkout.withoutConnection(() -> {
+            long limit = place.awaitFront(Math.max(gate.size() - 1, 1), maxWait, backlogLimit);
+            return limit > 0 && reserve.test(limit);
+        });
         gate.reenter(xid, checkout.connection());
         return WaitResult.of(granted);
     }

@@ -10,21 +10,29 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.TimeUnit;
-import java.util.function.BooleanSupplier;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.LongPredicate;
+import org.apache.seata.core.context.GlobalLockConfigHolder;
+import org.apache.seata.core.model.GlobalLockConfig;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
 import org.apache.seata.rm.datasource.exec.LockConflictException;
 import org.apache.seata.rm.datasource.exec.LockWaitTimeoutException;
+import org.slf4j.Logger;
+import org.slf4j.LoggerFactory;
 
 /**
  * The place of one connection's local transaction in the queue: the rows that it has been granted, and the time that it
  * has spent waiting. Only the thread that uses the connection calls it.
  *
  * <p>A wait that fails is no error, because the statement may not match the rows. The statement then runs, and Seata
- * polls for the locks as usual. But the time in the queue counts as polling, so that the two do not add up.
+ * polls for the locks as usual. But the polling, too, has to end before the caller gives up.
  */
 final class Reservation {
-    /** A refusal that comes sooner than this, as for a deadlock, does not shorten Seata's polling. */
-    private static final long INSTANT_MILLIS = 20;
+    private static final Logger LOG = LoggerFactory.getLogger(Reservation.class);
+    private static final AtomicBoolean WARNED = new AtomicBoolean();
+
+    /** The rest of a line waits in the backlog for up to this many times {@code qiao.lock-wait}. */
+    private static final int BACKLOG_FACTOR = 10;
 
     /** The reservations by which the current thread has asked for rows. Seata does not say which connection registers. */
     private static final ThreadLocal<Set<Reservation>> OF_THREAD =
@@ -35,10 +43,11 @@ final class Reservation {
         /**
          * Returns how the wait has ended.
          *
-         * @param reserve blocks, and returns whether the rows are granted
+         * @param backlogLimit how many milliseconds the statement may spend in the {@link Backlog}
+         * @param reserve waits at the coordinator for up to the given milliseconds, and returns whether the rows are granted
          * @param cancel makes {@code reserve} return early. Any thread may call it.
          */
-        WaitResult await(Set<String> rows, BooleanSupplier reserve, Runnable cancel) throws Throwable;
+        WaitResult await(Set<String> rows, long backlogLimit, LongPredicate reserve, Runnable cancel) throws Throwable;
     }
 
     private final LockQueue queue;
@@ -55,8 +64,6 @@ final class Reservation {
 
     /** Whether the rest of the local transaction runs without queueing. */
     private boolean gaveUp;
-
-    private long waitedMillis;
 
     /** The value of {@link System#nanoTime} at which Seata has to stop polling, or null if it may poll as usual. */
     private Long pollingEnd;
@@ -83,8 +90,20 @@ final class Reservation {
                 && !Collections.disjoint(requested, LockKeys.split(request.getLockKey()));
     }
 
-    boolean queues() {
-        return !gaveUp && queue.available();
+    /** Returns whether a statement of a transaction may queue now. If not, it runs exactly as without the starter. */
+    boolean queues(String xid) {
+        if (gaveUp || !queue.available() || failsFast()) {
+            return false;
+        }
+        Caller caller = Delays.callerOf(xid);
+        if (caller.forbidsQueueing() && !WARNED.getAndSet(true)) {
+            LOG.warn(
+                    "The lock queue is off for a call in transaction {}, because the time-out of its caller is unknown"
+                            + " or has nearly passed. Set qiao.checked=true where the transaction begins, and give"
+                            + " every caller the starter. Further such calls are not logged.",
+                    xid);
+        }
+        return caller.timeToQueue() > 0;
     }
 
     boolean isEmpty() {
@@ -117,27 +136,30 @@ final class Reservation {
     }
 
     private boolean await(Set<String> rows, boolean holdsLocks, Waiter waiter) throws Throwable {
-        Caller caller = Delays.callerOf(xid);
-        long polling = Math.max(SeataPolling.millis() - waitedMillis, 0);
-        long limit = Math.min(caller.allowedWait(polling), queue.maxWait());
-        Holder waiting = holder;
-
-        long start = System.nanoTime();
-        WaitResult result = limit == 0
-                ? WaitResult.CUT_SHORT
-                : waiter.await(rows, () -> queue.await(waiting, rows, limit, holdsLocks), () -> queue.release(waiting));
-        long elapsed = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
-
-        waitedMillis += elapsed;
-        if (limit > polling && elapsed > polling) {
-            Delays.record(xid);
+        if (!queue.isCalledBySeata()) {
+            return false;
         }
+        Caller caller = Delays.callerOf(xid);
+        Holder waiting = holder;
+        long start = System.nanoTime();
+        WaitResult result = waiter.await(
+                rows,
+                Math.min(caller.timeToQueue(), BACKLOG_FACTOR * queue.maxWait()),
+                limit -> queue.await(waiting, rows, Math.min(limit, caller.timeToQueue()), holdsLocks),
+                () -> queue.release(waiting));
+        Delays.recordSince(xid, start);
         if (result == WaitResult.CUT_SHORT) {
             limitPolling(0);
-        } else if (result == WaitResult.REFUSED && elapsed >= INSTANT_MILLIS) {
-            limitPolling(limit < queue.maxWait() && elapsed >= limit ? 0 : polling - elapsed);
+        } else if (result == WaitResult.REFUSED) {
+            limitPolling(caller.timeToReply() / 2);
         }
         return result == WaitResult.GRANTED;
+    }
+
+    /** Returns whether the method's annotation has {@code lockRetryTimes = 0}. */
+    private static boolean failsFast() {
+        GlobalLockConfig annotation = GlobalLockConfigHolder.getCurrentGlobalLockConfig();
+        return annotation != null && annotation.getLockRetryTimes() == 0;
     }
 
     private void limitPolling(long millis) {
@@ -163,7 +185,7 @@ final class Reservation {
             throw new LockWaitTimeoutException(
                     "Global lock wait timeout",
                     new LockConflictException("get global lock fail, xid:" + xid + ", lockKeys:"
-                            + String.join(";", requested) + ", after " + waitedMillis + " ms in Qiao's lock queue"));
+                            + String.join(";", requested) + ", after a wait in Qiao's lock queue"));
         }
     }
 
@@ -221,7 +243,6 @@ final class Reservation {
         release();
         requested.clear();
         gaveUp = false;
-        waitedMillis = 0;
         pollingEnd = null;
         repeating = false;
         OF_THREAD.get().remove(this);

@@ -1,5 +1,6 @@
 package io.github.qiaotx.spring.lock;
 
+import io.github.qiaotx.spring.call.Delays;
 import io.github.qiaotx.spring.lock.LockingStatement.Operand;
 import io.github.qiaotx.spring.support.Background;
 import java.sql.Connection;
@@ -22,11 +23,15 @@ import java.util.concurrent.TimeoutException;
 import javax.sql.DataSource;
 import org.apache.seata.sqlparser.struct.Null;
 import org.springframework.util.ConcurrentLruCache;
+import org.springframework.util.StringUtils;
 
 /** Works out the rows that a statement of one data source is about to lock. */
 final class RowFinder {
     /** A statement with more rows would stand in too many lines to ever have its turn. */
     private static final int MAX_ROWS = 1000;
+
+    /** Longer texts come from batches, which differ in size and would fill the cache. */
+    private static final int MAX_CACHED_LENGTH = 4096;
 
     private static final int LOOKUP_SECONDS = 1;
 
@@ -50,7 +55,16 @@ final class RowFinder {
     }
 
     Optional<LockingStatement> parse(String sql) {
-        return LockingStatement.mayLock(sql) ? parsed.get(sql) : Optional.empty();
+        if (!LockingStatement.mayLock(sql)) {
+            return Optional.empty();
+        }
+        if (sql.length() <= MAX_CACHED_LENGTH) {
+            return parsed.get(sql);
+        }
+        // For a batch, Seata repeats the condition for each entry.
+        return StringUtils.countOccurrencesOf(sql, " or ( ") < MAX_ROWS
+                ? LockingStatement.parse(sql, dbType)
+                : Optional.empty();
     }
 
     /** Returns the rows, or none if they are unknown. */
@@ -58,7 +72,10 @@ final class RowFinder {
         Table table = Table.of(connection, statement.table(), dbType, resource);
         Set<String> rows = named(table, statement, values);
         if (rows.isEmpty() && statement.isRepeatable()) {
-            rows = gate.awaitLookup(xid, () -> briefly(() -> lookUp(table, statement, values)))
+            long limit = Math.min(
+                    TimeUnit.SECONDS.toMillis(LOOKUP_SECONDS),
+                    Delays.callerOf(xid).timeToQueue());
+            rows = gate.awaitLookup(xid, () -> briefly(limit, () -> lookUp(table, statement, values)))
                     .orElse(rows);
         }
         return rows.size() <= MAX_ROWS ? rows : Collections.emptySet();
@@ -101,10 +118,10 @@ final class RowFinder {
     }
 
     /** The pool may have no connection until the statement's own transaction ends, and takes no time-out per call. */
-    private static Set<String> briefly(Callable<Set<String>> lookup) {
+    private static Set<String> briefly(long limitMillis, Callable<Set<String>> lookup) {
         Future<Set<String>> rows = Background.THREADS.submit(lookup);
         try {
-            return rows.get(LOOKUP_SECONDS, TimeUnit.SECONDS);
+            return rows.get(limitMillis, TimeUnit.MILLISECONDS);
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             return Collections.emptySet();

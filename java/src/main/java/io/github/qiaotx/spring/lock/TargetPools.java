@@ -30,9 +30,6 @@ final class TargetPools {
             ReflectionUtils.findField(DataSourceProxy.class, "targetDataSource", DataSource.class),
             "DataSourceProxy has no field targetDataSource");
 
-    /** The longest time for which the gate keeps a transaction from the pool. */
-    private static final long MAX_GATE_MILLIS = 1000;
-
     /** Marks a wrapper. A second proxy of Seata's gets it if that is created from the first. */
     public interface Queued {}
 
@@ -98,14 +95,14 @@ final class TargetPools {
             // Advice may proceed only once on the same invocation.
             Action<Connection> pool = () ->
                     (Connection) ((ProxyMethodInvocation) call).invocableClone().proceed();
-            Connection connection = gate.enter(RootContext.getXID(), patience(queue), pool);
+            String xid = RootContext.getXID();
+            long start = System.nanoTime();
+            boolean hasWaiters = gate.hasWaiters();
+            Connection connection = gate.enter(xid, Delays.callerOf(xid).timeToQueue(), pool);
+            if (hasWaiters) { // otherwise the time was spent in the pool, as it is without the starter
+                Delays.recordSince(xid, start);
+            }
             return QueueingConnection.wrap(new Checkout(connection, pool), queue, finder, gate);
         };
-    }
-
-    /** Returns how long the current thread may be kept at the gate. That is no longer than it may wait for a row. */
-    private static long patience(LockQueue queue) {
-        long allowed = Delays.callerOf(RootContext.getXID()).allowedWait(SeataPolling.millis());
-        return Math.min(Math.min(allowed, queue.maxWait()), MAX_GATE_MILLIS);
     }
 }

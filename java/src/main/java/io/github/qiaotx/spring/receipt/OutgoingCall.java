@@ -3,6 +3,7 @@ package io.github.qiaotx.spring.receipt;
 import io.github.qiaotx.spring.support.Texts;
 import java.util.Collection;
 import java.util.Optional;
+import java.util.function.LongConsumer;
 
 /** A call from a scope to another service. Its work counts only while it is known to have succeeded. */
 public final class OutgoingCall {
@@ -11,7 +12,7 @@ public final class OutgoingCall {
     private final String path;
     private final String header;
     private volatile boolean acceptsErrors;
-    private volatile Runnable onDelay = () -> {};
+    private volatile LongConsumer onDelay = millis -> {};
 
     /** The call's part of its scope's receipt, or null until it has ended. */
     private volatile Receipt outcome;
@@ -37,8 +38,8 @@ public final class OutgoingCall {
         acceptsErrors = true;
     }
 
-    /** Sets the action for a reply which says that the lock queue has delayed the called service. */
-    public void onDelay(Runnable action) {
+    /** Sets the action for a reply which says that the lock queue has delayed it. It gets the milliseconds. */
+    public void onDelay(LongConsumer action) {
         onDelay = action;
     }
 
@@ -74,7 +75,9 @@ public final class OutgoingCall {
                     receipt = new Receipt(served.transaction());
                     break;
                 case Receipt.WAITED:
-                    onDelay.run();
+                    if (words.length > 2 && words[2].matches("[0-9]{1,9}")) {
+                        onDelay.accept(Long.parseLong(words[2]));
+                    }
                     break;
                 case Receipt.THREW:
                     if (receipt != null && words.length > 2 && !acceptsErrors) {

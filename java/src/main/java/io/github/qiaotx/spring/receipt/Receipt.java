@@ -19,7 +19,7 @@ public final class Receipt {
     /** The word of the note about a {@link HiddenError}. Notes follow the receipt in a reply's header. */
     static final String THREW = "threw";
 
-    /** The word of the note that the lock queue has delayed the reply. */
+    /** The word of the note that says for how many milliseconds the lock queue has delayed the reply. */
     static final String WAITED = "waited";
 
     private static final int RADIX = 36;
@@ -30,7 +30,7 @@ public final class Receipt {
     private long foldedCount;
     private long foldedSum;
     private HiddenError hiddenError;
-    private boolean delayed;
+    private long delay;
 
     Receipt(String transaction) {
         this.transaction = transaction;
@@ -95,8 +95,8 @@ public final class Receipt {
         return Optional.ofNullable(hiddenError);
     }
 
-    void setDelayed(boolean delayed) {
-        this.delayed = delayed;
+    void setDelay(long millis) {
+        delay = millis;
     }
 
     boolean provesNoWork() {
@@ -111,8 +111,8 @@ public final class Receipt {
         if (hiddenError != null) {
             text.append(", ").append(String.join(" ", transaction, THREW, hiddenError.encode()));
         }
-        if (delayed) {
-            text.append(", ").append(String.join(" ", transaction, WAITED));
+        if (delay > 0) {
+            text.append(", ").append(String.join(" ", transaction, WAITED, Long.toString(delay)));
         }
         return text.toString();
     }

@@ -44,9 +44,6 @@ public final class Scope {
     /** Whether the scope has registered a branch or made a call. */
     private boolean started;
 
-    /** Whether the lock queue has delayed the scope, or a service that it has called. */
-    private boolean delayed;
-
     Scope(Call served, boolean initiator, long id, Caller caller) {
         this.served = served;
         this.initiator = initiator;
@@ -77,9 +74,9 @@ public final class Scope {
         return caller;
     }
 
-    /** Returns whether the coordinator refuses the commit if the scope's caller repeats its request and both write. */
-    public boolean repetitionIsRefused() {
-        return !initiator && served.checked(); // a repeated initiator begins another transaction
+    /** Returns whether this transaction commits both attempts if the scope's caller repeats its request. */
+    public boolean repetitionWouldCommit() {
+        return !initiator && !served.checked();
     }
 
     /** Records that the coordinator has accepted a branch of this scope. */
@@ -89,14 +86,11 @@ public final class Scope {
 
     /**
      * Returns whether the scope must not write, because its caller has given up before it has done anything. A scope
-     * that has started may finish: an idempotent service answers the repeated call from the work of the first.
+     * that has started may finish: an idempotent service answers the repeated call from the work of the first. In a
+     * checked transaction the write is an orphan, and the rollback that follows is safer than a commit without it.
      */
     public synchronized boolean isAbandoned() {
-        return !initiator && !started && caller.hasGivenUp();
-    }
-
-    public synchronized void markDelayed() {
-        delayed = true;
+        return repetitionWouldCommit() && !started && caller.hasGivenUp();
     }
 
     boolean isInitiator() {
@@ -128,18 +122,22 @@ public final class Scope {
     /** Begins a call to another service. */
     public synchronized OutgoingCall call(String name) {
         started = true;
-        long timeToQueue = caller.timeToQueue();
-        String wait = timeToQueue < Caller.NEVER ? ";wait=" + timeToQueue : "";
+        String limits = limit("wait", caller.timeToQueue())
+                + (repetitionWouldCommit() ? limit("deadline", caller.timeToReply()) : "");
         if (!takesReceipts()) {
-            return new OutgoingCall(served, name, "", served.child("") + wait);
+            return new OutgoingCall(served, name, "", served.child("") + limits);
         }
         long number = calls.size() + 1 + (initiator ? 0 : Long.remainderUnsigned(id, FIRST_NUMBERS));
         String path = extend(prefix, base36(number));
         // A header that is sent on unchanged counts as forwarded by a proxy.
         String from = path.equals(served.path()) ? ";from=" + base36(id) : "";
-        OutgoingCall call = new OutgoingCall(served, name, path, served.child(path) + from + wait);
+        OutgoingCall call = new OutgoingCall(served, name, path, served.child(path) + from + limits);
         calls.add(call);
         return call;
+    }
+
+    private static String limit(String parameter, long millis) {
+        return millis < Caller.NEVER ? ";" + parameter + "=" + millis : "";
     }
 
     private static String extend(String path, String step) {
@@ -156,7 +154,7 @@ public final class Scope {
 
     private Receipt emptyReceipt() {
         Receipt receipt = new Receipt(served.transaction());
-        receipt.setDelayed(delayed);
+        receipt.setDelay(caller.delay());
         return receipt;
     }
 

@@ -52,6 +52,9 @@ public final class Coordinator {
 
     /** Returns whether a node has known the starter. That stays so, because calls must not change with a reconnect. */
     public static boolean inUse() {
+        if (inUse) {
+            RequestMerging.turnOff(); // every request and transaction begins with this question
+        }
         return inUse;
     }
 
@@ -69,13 +72,13 @@ public final class Coordinator {
 
     /** Returns whether extensions can be sent, and every connected node has the capability. */
     public static boolean supports(String capability) {
-        return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && !RequestMerging.isOn();
+        return inUse && NODES.values().stream().allMatch(node -> node.supports(capability)) && RequestMerging.turnOff();
     }
 
     /** Returns what keeps extensions from reaching the coordinator, as far as that is known. */
     public static Optional<String> problem() {
-        if (RequestMerging.isOn()) {
-            return Optional.of("Seata's client merges requests; remove the system properties and environment variables"
+        if (!RequestMerging.turnOff()) {
+            return Optional.of("Seata's client merges requests; remove the system properties"
                     + " that set transport.enableRmClientBatchSendRequest or transport.enableTmClientBatchSendRequest");
         }
         return NODES.values().stream()
@@ -106,7 +109,7 @@ public final class Coordinator {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
         Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list));
         NODES.put(channel, node);
-        if (!inUse && node.supports(REQUIRED) && !RequestMerging.isOn()) {
+        if (!inUse && node.supports(REQUIRED) && RequestMerging.turnOff()) {
             inUse = true;
         }
         warnOnce();

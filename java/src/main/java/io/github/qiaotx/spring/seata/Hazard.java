@@ -14,6 +14,7 @@ import org.slf4j.LoggerFactory;
 public enum Hazard {
     LOST_XID,
     ORPHAN_BRANCH,
+    LATE_WRITE,
     UNCHECKED_COMMIT,
     HIDDEN_ERROR,
     REFUSED_COMMIT;

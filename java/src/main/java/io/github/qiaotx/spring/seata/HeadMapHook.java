@@ -44,8 +44,9 @@ public final class HeadMapHook implements RpcHook {
     /** Marks a branch, or refuses it. Seata treats an exception like a failed registration, and rolls the work back. */
     private static void beforeBranch(String xid, RpcMessage request) {
         if (Scopes.current(xid).filter(Scope::isAbandoned).isPresent()) {
-            throw new IllegalStateException("this call may not write in transaction " + xid
-                    + ", because its caller has timed out and may have repeated it; give the call a longer time-out");
+            String cause = "a write was refused, because the caller had timed out and may have repeated the call";
+            Hazard.LATE_WRITE.report(xid, cause);
+            throw new IllegalStateException("transaction " + xid + ": " + cause + "; give the call a longer time-out");
         }
         if (request.getHead(RequestKeys.HEAD) == null) {
             request.putHead(RequestKeys.HEAD, RequestKeys.next(xid));

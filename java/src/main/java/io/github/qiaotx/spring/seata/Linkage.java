@@ -54,6 +54,7 @@ public final class Linkage {
             }
         }
         // These classes reach Seata by reflection, and look their members up when they are initialized.
+        Class.forName("io.github.qiaotx.spring.seata.RequestMerging", true, loader);
         Class.forName("io.github.qiaotx.spring.lock.Table", true, loader);
         Class.forName("io.github.qiaotx.spring.lock.TargetPools", true, loader);
     }

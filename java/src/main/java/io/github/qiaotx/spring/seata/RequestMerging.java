@@ -1,58 +1,46 @@
 package io.github.qiaotx.spring.seata;
 
-import java.util.ArrayList;
-import java.util.Set;
-import org.apache.seata.config.Configuration;
-import org.apache.seata.config.ConfigurationChangeListener;
-import org.apache.seata.config.ConfigurationFactory;
+import java.lang.reflect.Field;
+import java.util.Objects;
+import org.apache.seata.core.rpc.netty.AbstractNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
 import org.apache.seata.core.rpc.netty.TmNettyRemotingClient;
-import org.slf4j.LoggerFactory;
+import org.springframework.util.ReflectionUtils;
 
 /**
  * Keeps Seata's client from merging requests. A merged request has no head map, and is sent by a thread that knows
  * nothing of its caller.
+ *
+ * <p>It changes the clients themselves, because no setting works everywhere: Seata ignores Spring's environment under a
+ * configuration centre, and Seata 1.6 fails to start on a system property without one.
  */
-public final class RequestMerging {
-    private static final String[] KEYS = {
-        "transport.enableRmClientBatchSendRequest", "transport.enableTmClientBatchSendRequest"
-    };
+final class RequestMerging {
+    private static final Field ENABLED = Objects.requireNonNull(
+            ReflectionUtils.findField(AbstractNettyRemotingClient.class, "enableClientBatchSendRequest", boolean.class),
+            "Seata's client has no field enableClientBatchSendRequest");
 
     private RequestMerging() {}
 
     /**
-     * Must precede the creation of Seata's client. It sets system properties, because Seata prefers those to every type
-     * of configuration, while it ignores Spring's environment under a configuration centre.
+     * Turns merging off, and returns whether it is off now. It stays on where a system property asks for it. Call this
+     * before each use of the client, since a configuration centre can turn merging on at any time.
      */
-    public static void turnOff() {
-        for (String key : KEYS) {
-            System.getProperties().putIfAbsent(key, "false");
-        }
+    static boolean turnOff() {
+        RmNettyRemotingClient rm = RmNettyRemotingClient.getInstance();
+        TmNettyRemotingClient tm = TmNettyRemotingClient.getInstance();
+        boolean rmIsOff =
+                !rm.isEnableClientBatchSendRequest() || turnOff(rm, "transport.enableRmClientBatchSendRequest");
+        boolean tmIsOff =
+                !tm.isEnableClientBatchSendRequest() || turnOff(tm, "transport.enableTmClientBatchSendRequest");
+        return rmIsOff && tmIsOff;
     }
 
-    /**
-     * Makes the running client ignore changes of the two keys in a configuration centre. It would follow them in spite of
-     * the system properties, and then have no thread to send the merged requests.
-     */
-    public static void keepOff() {
-        try {
-            for (String key : KEYS) {
-                removeListeners(ConfigurationFactory.getInstance(), key);
-            }
-        } catch (RuntimeException e) { // Seata's view of Spring's environment has no listeners, and fails to list them
-            LoggerFactory.getLogger(RequestMerging.class).debug("Seata's configuration does not list its listeners", e);
+    private static boolean turnOff(AbstractNettyRemotingClient client, String systemProperty) {
+        if (Boolean.getBoolean(systemProperty)) {
+            return false;
         }
-    }
-
-    private static void removeListeners(Configuration configuration, String key) {
-        Set<ConfigurationChangeListener> listeners = configuration.getConfigListeners(key);
-        if (listeners != null) {
-            new ArrayList<>(listeners).forEach(listener -> configuration.removeConfigListener(key, listener));
-        }
-    }
-
-    static boolean isOn() {
-        return RmNettyRemotingClient.getInstance().isEnableClientBatchSendRequest()
-                || TmNettyRemotingClient.getInstance().isEnableClientBatchSendRequest();
+        ReflectionUtils.makeAccessible(ENABLED);
+        ReflectionUtils.setField(ENABLED, client, false);
+        return true;
     }
 }

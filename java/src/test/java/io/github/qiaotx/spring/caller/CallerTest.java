@@ -11,12 +11,10 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
 class CallerTest {
-    private static final long POLLING = 300;
-
     private long now;
 
     private Caller withTimeout(long timeout) {
-        return new Caller(timeout, Caller.queueLimit(timeout, false), () -> now);
+        return new Caller(timeout, NEVER, NEVER, false, () -> now);
     }
 
     @ParameterizedTest
@@ -24,26 +22,43 @@ class CallerTest {
         "1000, 0, 500", // half of a short time-out is left for the work
         "3000, 0, 2000", // and one second of a long one
         "3000, 500, 1500",
-        "1000, 400, 300", // as long as Seata polls
-        "1000, 800, 100", // but not until the caller gives up
-        "200, 0, 180",
-        "1000, 5000, 300" // a job that its caller has left runs as it does without the starter
+        "1000, 800, 0"
     })
     void aWaitEndsBeforeTheCallerGivesUp(long timeout, long elapsed, long expected) {
         now = elapsed;
-        assertThat(withTimeout(timeout).allowedWait(POLLING)).isEqualTo(expected);
+        assertThat(withTimeout(timeout).timeToQueue()).isEqualTo(expected);
     }
 
     @Test
-    void anUnknownTimeoutAllowsALongWaitOnlyInACheckedTransaction() {
-        assertThat(Caller.of(UNKNOWN, NEVER, false).allowedWait(POLLING)).isEqualTo(POLLING);
-        assertThat(Caller.of(UNKNOWN, NEVER, true).allowedWait(POLLING)).isEqualTo(NEVER);
-        assertThat(Caller.of(UNKNOWN, NEVER, false).hasGivenUp()).isFalse();
+    void anUnknownTimeoutAllowsAWaitOnlyInACheckedTransaction() {
+        assertThat(Caller.of(UNKNOWN).timeToQueue()).isZero();
+        assertThat(Caller.of(UNKNOWN).hasGivenUp()).isFalse();
+        assertThat(Caller.of(UNKNOWN, NEVER, NEVER, true).timeToQueue()).isEqualTo(NEVER);
     }
 
     @Test
-    void theLimitOfCallersFurtherUpApplies() {
-        assertThat(Caller.of(NEVER, 0, true).allowedWait(POLLING)).isEqualTo(POLLING);
+    void theLimitsOfCallersFurtherUpApply() {
+        Caller caller = new Caller(3000, 400, 800, true, () -> now);
+        now = 100;
+        assertThat(caller.timeToQueue()).isEqualTo(300);
+        assertThat(caller.timeToReply()).isEqualTo(700);
+        now = 900;
+        assertThat(caller.hasGivenUp()).as("the direct caller still waits").isFalse();
+    }
+
+    @ParameterizedTest
+    @CsvSource({
+        "0, 950, false",
+        "200, 800, false",
+        "200, 1100, true", // it would have been in time
+        "200, 5000, false", // a long job
+        "400, 5000, true" // Seata would have failed it
+    })
+    void blamesTheQueueOnlyForALatenessThatItHasCaused(long delay, long elapsed, boolean expected) {
+        Caller caller = withTimeout(1000);
+        caller.addDelay(delay);
+        now = elapsed;
+        assertThat(caller.isLateBecauseOfDelay()).isEqualTo(expected);
     }
 
     @Test
@@ -62,11 +77,11 @@ class CallerTest {
     void rollsBackOnlyIfTheReplyIsLate() throws Exception {
         CompletableFuture<Boolean> inTime = new CompletableFuture<>();
         Caller answered = withTimeout(1000);
-        answered.rollBackIfLate("a", () -> inTime.complete(true));
+        answered.whenLate(() -> inTime.complete(true));
         answered.answered();
 
         CompletableFuture<Boolean> late = new CompletableFuture<>();
-        withTimeout(1100).rollBackIfLate("b", () -> late.complete(true));
+        withTimeout(1100).whenLate(() -> late.complete(true));
         late.get();
         assertThat(inTime).isNotDone();
     }

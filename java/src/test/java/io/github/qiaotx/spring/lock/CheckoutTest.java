@@ -11,6 +11,9 @@ import static org.mockito.Mockito.mock;
 import static org.mockito.Mockito.spy;
 import static org.mockito.Mockito.when;
 
+import io.github.qiaotx.spring.caller.Caller;
+import io.github.qiaotx.spring.receipt.Scope;
+import io.github.qiaotx.spring.receipt.Scopes;
 import java.io.StringReader;
 import java.sql.Connection;
 import java.sql.DatabaseMetaData;
@@ -35,6 +38,7 @@ class CheckoutTest {
 
     private final String url = "jdbc:h2:mem:" + UUID.randomUUID();
     private final List<Connection> taken = new ArrayList<>();
+    private final Scope scope = Scope.ofInitiator("tc:8091:1", false, Caller.current());
     private SQLException poolFailure;
     private Connection observer;
     private Connection connection;
@@ -56,7 +60,9 @@ class CheckoutTest {
         observer.createStatement().execute("CREATE TABLE stock (id INT PRIMARY KEY, n INT, sold TIMESTAMP)");
         observer.createStatement().execute("INSERT INTO stock VALUES (1, 10, NULL), (2, 20, NULL)");
         RootContext.bind("tc:8091:1");
+        Scopes.open(scope);
         LockQueue queue = mock(LockQueue.class);
+        when(queue.isCalledBySeata()).thenReturn(true);
         when(queue.available()).thenReturn(true);
         when(queue.maxWait()).thenReturn(3000L);
         when(queue.await(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
@@ -68,6 +74,7 @@ class CheckoutTest {
 
     @AfterEach
     void end() throws SQLException {
+        Scopes.close(scope);
         RootContext.unbind();
         observer.createStatement().execute("SHUTDOWN");
     }

@@ -27,7 +27,8 @@ class ConnectionGateTest {
     private static final long PATIENCE = 60_000;
 
     private int poolSize = 3;
-    private final ConnectionGate gate = new ConnectionGate(() -> poolSize);
+    private long maxDelay = PATIENCE;
+    private final ConnectionGate gate = new ConnectionGate(() -> poolSize, () -> maxDelay);
     private final CompletableFuture<Boolean> endOfWaits = new CompletableFuture<>();
 
     @AfterEach
@@ -153,15 +154,16 @@ class ConnectionGateTest {
     @Test
     void aTransactionThatIsHeldBackForTooLongGetsHalfOfThePoolFreed() throws Throwable {
         poolSize = 4;
+        maxDelay = 50;
         List<CompletableFuture<WaitResult>> waits = new ArrayList<>();
         for (String xid : List.of("a", "b", "c")) {
             enter(xid);
             waits.add(startWaiting(xid));
         }
-        var patient = arrive("d");
-        assertThat(patient).isNotDone();
+        gate.leave(gate.enter("impatient", 1, () -> mock(Connection.class)));
+        assertThat(waits).noneMatch(CompletableFuture::isDone);
 
-        gate.enter("unrelated", 1, () -> mock(Connection.class));
+        var patient = arrive("d");
         assertThat(waits.get(2).get()).isEqualTo(WaitResult.CUT_SHORT);
         patient.get();
         assertThat(waits.subList(0, 2)).noneMatch(CompletableFuture::isDone);

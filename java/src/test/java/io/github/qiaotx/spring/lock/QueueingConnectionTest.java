@@ -58,19 +58,21 @@ class QueueingConnectionTest {
     private final ResultSet rows = mock(ResultSet.class);
     private final ConnectionGate gate = new ConnectionGate(() -> 10);
     private final RowFinder finder = spy(new RowFinder(null, "mysql", "db", gate));
-    private final Connection connection =
-            QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate);
+    private Connection connection;
 
     @BeforeEach
     void begin() throws SQLException {
         RootContext.bind(XID);
+        Scopes.open(Scope.ofInitiator(XID, false, Caller.current()));
         when(pooled.createStatement()).thenReturn(statement);
         when(statement.executeQuery(any())).thenReturn(rows);
         when(rows.isBeforeFirst()).thenReturn(true);
         when(queue.available()).thenReturn(true);
         when(queue.maxWait()).thenReturn(3000L);
         when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
+        when(queue.isCalledBySeata()).thenReturn(true);
         doReturn(ROW).when(finder).find(any(), any(), any(), any());
+        connection = QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate);
     }
 
     @AfterEach
@@ -94,16 +96,11 @@ class QueueingConnectionTest {
         when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(false);
     }
 
-    /** Makes a wait last until its limit, which is short. */
+    /** Makes a wait fail when a caller further up is about to give up. */
     private void waitsTimeOut() {
         rowsAreTaken();
-        GlobalLockConfig brief = new GlobalLockConfig();
-        brief.setLockRetryTimes(3);
-        GlobalLockConfigHolder.setAndReturnPrevious(brief);
-        when(queue.await(any(), any(), anyLong(), anyBoolean())).then(call -> {
-            Thread.sleep(call.getArgument(2, Long.class));
-            return false;
-        });
+        Scopes.all(XID).forEach(Scopes::close);
+        Scopes.open(Scope.ofInitiator(XID, false, Caller.of(Caller.NEVER, Caller.NEVER, 0, false)));
     }
 
     private static BranchRegisterRequest registration(String lockKey, boolean explicit) {
@@ -201,7 +198,6 @@ class QueueingConnectionTest {
 
     @Test
     void givesUpItsRowsWhenItIsRefusedAndRunsTheStatement() throws SQLException {
-        Scopes.open(Scope.ofInitiator(XID, false, Caller.current()));
         delete();
         doReturn(Set.of("stock:2")).when(finder).find(any(), any(), any(), any());
         rowsAreTaken();
@@ -217,10 +213,10 @@ class QueueingConnectionTest {
     }
 
     @Test
-    void waitsOnlyAsLongAsSeataPollsForAnUnknownCaller() throws SQLException {
-        rowsAreTaken();
+    void doesNotQueueForACallerWhoseTimeoutIsUnknown() throws SQLException {
+        Scopes.all(XID).forEach(Scopes::close);
         delete();
-        verify(queue).await(any(), any(), eq(300L), anyBoolean());
+        verifyReservations(0);
     }
 
     @Test
@@ -252,6 +248,22 @@ class QueueingConnectionTest {
         connection.rollback();
         delete();
         verifyReservations(1);
+    }
+
+    @Test
+    void aStatementThatBypassesSeataDoesNotWait() throws SQLException {
+        rowsAreTaken();
+        when(queue.isCalledBySeata()).thenCallRealMethod();
+        delete();
+        verify(queue, never()).await(any(), any(), anyLong(), anyBoolean());
+    }
+
+    @Test
+    void aLargeBatchRunsWithoutBeingParsed() throws SQLException {
+        String batch = "SELECT id FROM stock WHERE ( id = 1 ) " + " or ( id = 2 ) ".repeat(20_000) + " FOR UPDATE";
+        connection.createStatement().executeQuery(batch);
+        verify(statement).executeQuery(batch);
+        verifyReservations(0);
     }
 
     @Test

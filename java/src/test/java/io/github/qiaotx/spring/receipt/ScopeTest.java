@@ -77,18 +77,22 @@ class ScopeTest {
 
     @Test
     void tellsItsCallerOfADelayAndItsCalleesOfTheLimit() {
-        Scope scope = Scope.ofHandler(Call.parse(XID + ";path=2.").orElseThrow(), Caller.unknown());
+        Scope scope = Scope.ofHandler(
+                Call.parse(XID + ";path=2.").orElseThrow(), Caller.of(Caller.UNKNOWN, Caller.NEVER, 0, false));
         OutgoingCall call = scope.call("");
-        assertThat(call.header()).endsWith(";wait=0");
-        call.onDelay(scope::markDelayed);
-        call.succeeded(List.of("42 a:1, 42 waited"));
-        assertThat(scope.receipt().encodeReply()).isEqualTo("42 a:1, 42 waited");
+        assertThat(call.header()).endsWith(";wait=0;deadline=0");
+        call.onDelay(scope.caller()::addDelay);
+        call.succeeded(List.of("42 a:1, 42 waited 250"));
+        assertThat(scope.receipt().encodeReply()).isEqualTo("42 a:1, 42 waited 250");
     }
 
     @Test
     void isAbandonedOnlyIfItsCallerGivesUpBeforeItHasStarted() {
-        Caller gone = Caller.of(0, Caller.NEVER, false);
+        Caller gone = Caller.of(0);
         assertThat(Scope.ofHandler(Call.of(XID), gone).isAbandoned()).isTrue();
+        assertThat(Scope.ofHandler(Call.parse(XID + ";checked=1").orElseThrow(), gone)
+                        .isAbandoned())
+                .isFalse();
         assertThat(Scope.ofInitiator(XID, false, gone).isAbandoned()).isFalse();
         Scope called = Scope.ofHandler(Call.of(XID), gone);
         called.call("");
