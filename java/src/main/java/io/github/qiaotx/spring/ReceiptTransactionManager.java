@@ -40,6 +40,8 @@ final class ReceiptTransactionManager implements TransactionManager {
     /** The true statuses Rollbacking, RollbackRetrying and Rollbacked, which Seata would take for a time-out. */
     private static final List<String> ROLLBACKS = Arrays.asList("4", "5", "11");
 
+    private static final String ORPHAN_EXPLANATION =
+            "; a call has written, and then timed out, failed or been repeated. It is safe to run the transaction again";
     private static final String HIDDEN_ERROR_REMEDY =
             "; check the reply and throw an exception, or make the call inside Qiao.acceptErrors";
 
@@ -206,7 +208,8 @@ final class ReceiptTransactionManager implements TransactionManager {
         String mismatch = verdict.get("qiao-mismatch");
         if (mismatch != null) {
             Hazard.REFUSED_COMMIT.count();
-            throw new CommitRefusedException(xid, mismatch);
+            boolean orphan = Hazard.ORPHAN_BRANCH.kind().equals(verdict.get("qiao-hazard"));
+            throw new CommitRefusedException(xid, mismatch + (orphan ? ORPHAN_EXPLANATION : ""));
         }
         if (ROLLBACKS.contains(verdict.get("qiao-status"))) {
             throw new CommitRefusedException(xid, "an XA branch has failed, or somebody else has asked for that");

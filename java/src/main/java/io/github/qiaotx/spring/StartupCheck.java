@@ -2,13 +2,16 @@ package io.github.qiaotx.spring;
 
 import io.github.qiaotx.spring.lock.DataSources;
 import io.github.qiaotx.spring.seata.Coordinator;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.StringJoiner;
+import javax.sql.DataSource;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.util.ClassUtils;
 
 /**
@@ -66,7 +69,7 @@ final class StartupCheck implements SmartInitializingSingleton {
     private void logFeatures() {
         List<String> queued = DataSources.finishStartup();
         LOG.info(
-                "Qiao's starter is in use, {}: receipts over {}; work without a receipt is {}; hidden errors are {};"
+                "Qiao's starter is in use, {}: receipts over {}; in the transactions that begin here, work without a receipt is {} and hidden errors are {};"
                         + " business keys are {}; {}",
                 Coordinator.address()
                         .map(address -> "with the coordinator at " + address)
@@ -78,6 +81,9 @@ final class StartupCheck implements SmartInitializingSingleton {
                 queued.isEmpty()
                         ? "no data source has the lock queue"
                         : "lock queue of " + properties.lockWait().toMillis() + " ms for " + String.join(", ", queued));
+        if (hasDataSource()) {
+            DataSources.warnIfNoneJoins();
+        }
         SupportedSeata.untested()
                 .ifPresent(library -> LOG.warn(
                         "Qiao's starter is not tested with {}. It is in use all the same; if it causes trouble, upgrade"
@@ -86,6 +92,13 @@ final class StartupCheck implements SmartInitializingSingleton {
         if (isReactive()) {
             LOG.warn("Receipts are off for incoming HTTP requests, because the starter does not support WebFlux");
         }
+    }
+
+    /** A lazy data source that does not exist yet has no proxy either, and does not count. */
+    private boolean hasDataSource() {
+        return context instanceof ConfigurableApplicationContext
+                && Arrays.stream(context.getBeanNamesForType(DataSource.class, false, false))
+                        .anyMatch(((ConfigurableApplicationContext) context).getBeanFactory()::containsSingleton);
     }
 
     private boolean isReactive() {

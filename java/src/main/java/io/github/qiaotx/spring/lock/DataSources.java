@@ -9,6 +9,7 @@ import java.util.Optional;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.WeakHashMap;
+import javax.sql.DataSource;
 import org.apache.seata.core.model.BranchType;
 import org.apache.seata.core.model.Resource;
 import org.apache.seata.rm.DefaultResourceManager;
@@ -24,6 +25,9 @@ import org.slf4j.LoggerFactory;
  */
 public final class DataSources {
     private static final Logger LOG = LoggerFactory.getLogger(DataSources.class);
+
+    private static final String DYNAMIC_SETTINGS =
+            "spring.datasource.dynamic.seata=true and seata.enable-auto-data-source-proxy=false";
 
     private static final Set<DataSourceProxy> SEEN = Collections.newSetFromMap(new WeakHashMap<>());
     private static final Set<String> QUEUED_NAMES = new TreeSet<>();
@@ -66,12 +70,40 @@ public final class DataSources {
 
     private static void add(DataSourceProxy seata) {
         String name = withoutCredentials(seata.getResourceId());
+        if (isRouter(seata.getTargetDataSource())) {
+            LOG.warn(
+                    "Rollbacks may restore nothing: Seata's proxy is around the routing data source {}, and so takes"
+                            + " all its databases for {}. Proxy each database instead (with dynamic-datasource: {})",
+                    seata.getTargetDataSource().getClass().getName(),
+                    name,
+                    DYNAMIC_SETTINGS);
+        }
         Optional<String> problem =
                 queue.maxWait() == 0 ? Optional.of("qiao.lock-wait is 0") : TargetPools.addQueue(seata, queue);
         if (problem.isPresent()) {
             warnOff(name, problem.get());
         } else if (QUEUED_NAMES.add(name) && started) {
             LOG.info("The lock queue is on for {}", name);
+        }
+    }
+
+    /** Recognizes the routers of Spring and of dynamic-datasource, whose base classes have the same name. */
+    private static boolean isRouter(DataSource source) {
+        for (Class<?> type = source.getClass(); type != null; type = type.getSuperclass()) {
+            if (type.getSimpleName().equals("AbstractRoutingDataSource")) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    /** Warns if nothing of an application with a database takes part in global transactions, in any mode. */
+    public static void warnIfNoneJoins() {
+        if (DefaultResourceManager.get().getManagedResources().isEmpty()) {
+            LOG.warn(
+                    "No data source has Seata's proxy, so the writes of this service survive a rollback. Set"
+                            + " seata.enable-auto-data-source-proxy=true, or with dynamic-datasource: {}",
+                    DYNAMIC_SETTINGS);
         }
     }
 

@@ -5,10 +5,12 @@ import io.github.qiaotx.spring.seata.Exchange;
 import io.github.qiaotx.spring.seata.SeataPackage;
 import io.github.qiaotx.spring.support.Background;
 import io.github.qiaotx.spring.support.Statistics;
+import io.github.qiaotx.spring.support.Texts;
 import java.util.Arrays;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicLong;
 import org.apache.seata.core.protocol.transaction.GlobalLockQueryRequest;
 import org.apache.seata.core.protocol.transaction.GlobalLockQueryResponse;
 import org.apache.seata.core.rpc.netty.RmNettyRemotingClient;
@@ -39,6 +41,10 @@ final class LockQueue {
         }
     }
 
+    private static final long WARNING_INTERVAL_NANOS = TimeUnit.SECONDS.toNanos(10);
+    private static final int MAX_LOGGED_ROWS = 200;
+
+    private final AtomicLong nextWarning = new AtomicLong(System.nanoTime());
     private final long maxWait;
 
     LockQueue(long maxWaitMillis) {
@@ -84,9 +90,26 @@ final class LockQueue {
             boolean granted = reserve(holder, rows, waitMillis, holdsLocks);
             long elapsed = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - start);
             (granted ? Statistics.GRANTED_WAITS : Statistics.REFUSED_WAITS).add(elapsed);
+            if (!granted) {
+                warnOfRefusal(holder, rows, elapsed);
+            }
             return granted;
         } finally {
             Statistics.WAITING.decrement();
+        }
+    }
+
+    /** Seata's exception does not mention the queue, so a line of the log has to. */
+    private void warnOfRefusal(Holder holder, Set<String> rows, long millis) {
+        long now = System.nanoTime();
+        long next = nextWarning.get();
+        if (now - next >= 0 && nextWarning.compareAndSet(next, now + WARNING_INTERVAL_NANOS)) {
+            LOG.warn(
+                    "Transaction {} has queued for {} ms without getting {}, and fails if that is still locked. `qiao top`"
+                            + " shows the holders. Shorten them, or raise the caller's time-out and qiao.lock-wait",
+                    holder.xid,
+                    millis,
+                    Texts.truncate(String.join(";", rows), MAX_LOGGED_ROWS));
         }
     }
 

@@ -49,9 +49,7 @@ final class TargetPools {
             if (!size.isPresent()) {
                 return Optional.of("the size of its pool is unknown: "
                         + pool.getClass().getName()
-                        + " is no pool that the starter knows. Give Seata's DataSourceProxy the pool itself"
-                        + " (with dynamic-datasource: spring.datasource.dynamic.seata=true and"
-                        + " seata.enable-auto-data-source-proxy=false)");
+                        + " is no pool that the starter knows. Give Seata's DataSourceProxy the pool itself");
             }
             ConnectionGate gate = new ConnectionGate(size.get());
             RowFinder finder = new RowFinder(pool, seata.getDbType(), seata.getResourceId(), gate);

@@ -2,6 +2,9 @@ package io.github.qiaotx.spring.seata;
 
 import io.github.qiaotx.spring.support.Background;
 import io.github.qiaotx.spring.support.Texts;
+import java.util.ArrayList;
+import java.util.EnumMap;
+import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
@@ -22,8 +25,28 @@ public enum Hazard {
     private static final Logger LOG = LoggerFactory.getLogger(Hazard.class);
     private static final int MAX_CAUSE = 1000;
     private static final long SEND_DELAY_MILLIS = 1000;
-    private static final Map<Hazard, Integer> UNSENT = new ConcurrentHashMap<>();
+
+    /** How many hazards of a kind are logged in a second. */
+    private static final int MAX_LOGGED = 5;
+
+    /** How many are sent with their XIDs in a second, so that the history finds the transactions. The rest are counted. */
+    private static final int MAX_SENT = 200;
+
+    private static final Map<Hazard, List<Report>> UNSENT = new EnumMap<>(Hazard.class);
     private static final Map<Hazard, LongAdder> TOTALS = new ConcurrentHashMap<>();
+
+    private static final class Report {
+        final String xid;
+        final String cause;
+
+        /** How many hazards the report stands for. */
+        int count = 1;
+
+        Report(String xid, String cause) {
+            this.xid = xid;
+            this.cause = Texts.truncate(cause, MAX_CAUSE);
+        }
+    }
 
     /** Returns the hazard's name in logs and metrics, such as {@code lost-xid}. */
     public String kind() {
@@ -44,25 +67,43 @@ public enum Hazard {
         return TOTALS.computeIfAbsent(this, unused -> new LongAdder());
     }
 
-    /** Logs a hazard, and tells the coordinator in the background. Further ones within a second are only counted. */
+    /** Logs a hazard, and tells the coordinator in the background. */
     @SuppressWarnings("FutureReturnValueIgnored") // send logs its own failure
     public void report(String xid, String cause) {
         count();
-        if (UNSENT.merge(this, 1, Integer::sum) == 1) {
+        int number;
+        synchronized (UNSENT) {
+            List<Report> reports = UNSENT.computeIfAbsent(this, unused -> new ArrayList<>());
+            if (reports.size() < MAX_SENT) {
+                reports.add(new Report(xid, cause));
+            } else {
+                reports.get(MAX_SENT - 1).count++;
+            }
+            number = reports.size();
+        }
+        if (number == 1) {
+            Background.after(SEND_DELAY_MILLIS, this::send);
+        }
+        if (number <= MAX_LOGGED) {
             LOG.warn("Hazard {} in transaction {}: {}", kind(), xid, cause);
-            Background.after(SEND_DELAY_MILLIS, () -> send(xid, Texts.truncate(cause, MAX_CAUSE)));
         }
     }
 
-    private void send(String xid, String cause) {
-        String count = UNSENT.remove(this).toString();
+    private void send() {
+        List<Report> reports;
+        synchronized (UNSENT) {
+            reports = UNSENT.remove(this);
+        }
         if (this == HIDDEN_ERROR && !Coordinator.supports("hidden-errors")) {
             return; // an older node would raise an alert for a kind that it does not know
         }
         try {
-            Exchange.query(xid, "", "qiao-hazard", kind(), "qiao-cause", cause, "qiao-count", count);
+            for (Report report : reports) {
+                String count = Integer.toString(report.count);
+                Exchange.query(report.xid, "", "qiao-hazard", kind(), "qiao-cause", report.cause, "qiao-count", count);
+            }
         } catch (TimeoutException | RuntimeException e) {
-            LOG.warn("The coordinator could not be told of the hazard {} in transaction {}", kind(), xid, e);
+            LOG.warn("The coordinator could not be told of {} hazards of the kind {}", reports.size(), kind(), e);
         }
     }
 }
