@@ -54,17 +54,25 @@ const (
 type step struct {
 	Op string `json:"op"`
 	// At is an address.
-	At   string `json:"at"`
-	Plan string `json:"plan"`
+	At   string `json:"at,omitempty"`
+	Plan string `json:"plan,omitempty"`
 	// Impatient makes Java call with Dubbo's defaults, and over HTTP with the same time-out.
 	// Go then gives up as soon as the callee awaits something.
-	Impatient bool `json:"impatient"`
+	Impatient bool `json:"impatient,omitempty"`
 	// Optional ignores a call's failure, as a fallback does.
-	Optional bool `json:"optional"`
+	Optional bool `json:"optional,omitempty"`
+	// Fallback is a plan that runs if the call fails.
+	Fallback string `json:"fallback,omitempty"`
+	// Millis is the duration of a step WORK, or the time-out of a call that Go makes.
+	Millis int64 `json:"millis,omitempty"`
+	// Item is the item of a step DEBIT or SELL.
+	Item int `json:"item,omitempty"`
+	// LockRetries replaces Seata's default of 30 for a DEBIT in Java.
+	LockRetries int `json:"lockRetries,omitempty"`
 }
 
 func plan(steps ...step) string {
-	text, _ := json.Marshal(append([]step{}, steps...)) // strings and booleans cannot fail
+	text, _ := json.Marshal(append([]step{}, steps...)) // plain values cannot fail
 	return string(text)
 }
 
@@ -99,6 +107,8 @@ type Runner struct {
 	web *http.Client
 	// java has the references by address.
 	java map[string]*dubboclient.Connection
+	// running counts the plans that are running, including those whose callers have timed out.
+	running atomic.Int64
 
 	mu    sync.Mutex
 	story *story
@@ -120,6 +130,15 @@ func (r *Runner) current() *story {
 	return r.story
 }
 
+func (r *Runner) beginStory() *story {
+	s := &story{stalled: make(chan struct{}, 1), released: make(chan struct{})}
+	s.release = sync.OnceFunc(func() { close(s.released) })
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.story = s
+	return s
+}
+
 func (s *story) stall() {
 	s.hasStalled.Store(true)
 	select {
@@ -138,6 +157,8 @@ func (s *story) settle() {
 
 // Run carries out a plan.
 func (r *Runner) Run(ctx context.Context, text string) (string, error) {
+	r.running.Add(1)
+	defer r.running.Add(-1)
 	var steps []step
 	if err := json.Unmarshal([]byte(text), &steps); err != nil {
 		return "", err
@@ -157,6 +178,17 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 		_, err = r.db.ExecContext(context.WithoutCancel(ctx), "INSERT INTO work (n) VALUES (1)")
 	case "CALL":
 		err = r.call(ctx, s)
+		if err != nil && s.Fallback != "" {
+			_, err = r.Run(ctx, s.Fallback)
+		}
+	case "WORK":
+		time.Sleep(time.Duration(s.Millis) * time.Millisecond) // it stands for slow business logic
+	case "DEBIT":
+		err = r.debit(ctx, s)
+	case "SELL":
+		err = r.exec(ctx, "INSERT INTO sale (item) VALUES (?)", s.Item)
+	case "LOCAL":
+		err = r.inLocalTransaction(ctx, s.Plan)
 	case "AWAIT":
 		story.settle()
 	case "STALL":
@@ -175,9 +207,16 @@ func (r *Runner) take(ctx context.Context, s step) (err error) {
 }
 
 func (r *Runner) call(ctx context.Context, s step) error {
+	timeout := patience
+	if s.Millis > 0 {
+		timeout = time.Duration(s.Millis) * time.Millisecond
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, timeout)
+		defer cancel()
+	}
 	if conn := r.java[s.At]; conn != nil {
 		// Over Triple, dubbo-go panics if a reply of another type has to take an exception.
-		return conn.CallUnary(ctx, []any{s.Plan}, new(any), "run", dubboclient.WithCallRequestTimeout(patience))
+		return conn.CallUnary(ctx, []any{s.Plan}, new(any), "run", dubboclient.WithCallRequestTimeout(timeout))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -227,6 +266,7 @@ type neighbours struct {
 	tc     *testenv.Coordinator
 	runner *Runner
 	plain  *sql.DB
+	dsn    string
 	goHTTP string
 	// settle is the step for story.settle, and stallJava is Java's stall.
 	settle, stallJava step
@@ -234,8 +274,8 @@ type neighbours struct {
 
 func startNeighbours(t *testing.T) *neighbours {
 	r := &Runner{web: &http.Client{Transport: &qiaohttp.Transport{}}, java: map[string]*dubboclient.Connection{}}
-	n := &neighbours{tc: testenv.Qiao(t), runner: r}
 	dsn := testenv.MariaDB(t)
+	n := &neighbours{tc: testenv.Qiao(t), runner: r, dsn: dsn}
 	var err error
 	n.plain, err = sql.Open("mysql", dsn)
 	require.NoError(t, err)
@@ -248,14 +288,34 @@ func startNeighbours(t *testing.T) *neighbours {
 	t.Cleanup(func() { assert.NoError(t, r.db.Close()) })
 	n.serveHTTP(t)
 	n.serveDubbo(t)
-	javapeer.Launch(t, javapeer.Program{Classpath: os.Getenv(classpathVariable), Main: "qiao.plans.Service", Options: []string{
-		"-Dspring.datasource.url=" + testenv.JDBC(t, dsn), "-Dseata.service.grouplist.default=" + n.tc.Address(),
-		"-Ddubbo.protocols.dubbo.host=" + testenv.NamespaceAddress, "-Ddubbo.protocols.tri.host=" + testenv.NamespaceAddress,
-	}})
-	for over := range javaPorts {
-		r.java[address(over, javaPorts)] = dial(t, over, runnerInterface)
-	}
+	n.startJava(t, os.Getenv(classpathVariable), firstJava)
 	return n
+}
+
+// service has the addresses of a service that carries out plans.
+type service struct{ web, dubbo, triple string }
+
+func serviceAt(web string, ports map[string]int) service {
+	return service{web, address(constant.DubboProtocol, ports), address(constant.TriProtocol, ports)}
+}
+
+// firstJava is the Java service that startNeighbours starts.
+var firstJava = serviceAt(javaHTTP, javaPorts)
+
+// startJava starts a Java service on the shared database, and connects Go to it.
+func (n *neighbours) startJava(t *testing.T, classpath string, at service, options ...string) {
+	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
+	javapeer.Launch(t, javapeer.Program{Classpath: classpath, Main: "qiao.plans.Service", Options: append([]string{
+		"-Dspring.datasource.url=" + testenv.JDBC(t, n.dsn), "-Dseata.service.grouplist.default=" + n.tc.Address(),
+		"-Ddubbo.protocols.dubbo.host=" + testenv.NamespaceAddress, "-Ddubbo.protocols.tri.host=" + testenv.NamespaceAddress,
+		"-Dserver.port=" + port(at.web), "-Ddubbo.protocols.dubbo.port=" + port(at.dubbo), "-Ddubbo.protocols.tri.port=" + port(at.triple),
+		// Concurrent purchases must not compete for connections, and a deep plan makes a long URL.
+		"-Dspring.datasource.hikari.maximum-pool-size=32", "-Dserver.max-http-request-header-size=1MB",
+		"-Dserver.error.include-message=always",
+	}, options...)})
+	for _, address := range []string{at.dubbo, at.triple} {
+		n.runner.java[address] = dialAddress(t, address, runnerInterface)
+	}
 }
 
 // open returns a client that lasts as long as t.
@@ -313,11 +373,7 @@ type outcome struct {
 
 // play carries out a plan in a transaction of m, or in none if m is nil.
 func (n *neighbours) play(t *testing.T, m *tm.Manager, steps ...step) (outcome, error) {
-	s := &story{stalled: make(chan struct{}, 1), released: make(chan struct{})}
-	s.release = sync.OnceFunc(func() { close(s.released) })
-	n.runner.mu.Lock()
-	n.runner.story = s
-	n.runner.mu.Unlock()
+	s := n.runner.beginStory()
 	before, rows := n.hazards(t), n.rows(t)
 	run := func(ctx context.Context) error {
 		_, err := n.runner.Run(ctx, plan(steps...))

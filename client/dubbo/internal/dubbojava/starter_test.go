@@ -40,6 +40,7 @@ func TestStarterRefuses(t *testing.T) {
 	if s := startWithStarter(t, newestSeata, "QIAO_CHECKED=true"); s != nil {
 		s.testAll(t)
 		t.Run("a suspended transaction", s.testSuspended)
+		t.Run("contended rows", s.testContendedAndChecked)
 	}
 }
 
@@ -47,6 +48,7 @@ func TestStarterReports(t *testing.T) {
 	if s := startWithStarter(t, newestSeata); s != nil {
 		t.Run("Java begins", s.testJavaBegins)
 		t.Run("traps", s.testTraps)
+		t.Run("contended rows", s.testContended)
 	}
 }
 
@@ -192,12 +194,29 @@ func (s *withStarter) warmUp(t *testing.T) {
 func (s *withStarter) testJavaAtTheEnd(t *testing.T) {
 	for _, java := range []string{javaHTTP, javaHTTP + "/later", javaHTTP + "/politely", address("dubbo", javaPorts), address("tri", javaPorts)} {
 		succeeds, breaks := call(java, write), optional(call(java, write, fail))
-		s.expect(t, java+": successes", committed(2), s.by.preset, succeeds, optional(call(java, fail)), succeeds)
+		successes := []step{succeeds, optional(call(java, fail)), succeeds}
+		if strings.HasSuffix(java, "/politely") {
+			s.expectHiddenError(t, 2, successes...)
+		} else {
+			s.expect(t, java+": successes", committed(2), s.by.preset, successes...)
+		}
 		s.expect(t, java+": a rollback", outcome{}, s.by.plain, succeeds, fail)
 		s.expect(t, java+": a fallback", reported(2), s.by.plain, breaks, write)
 		s.expect(t, java+": a fallback, checked", refused, s.by.checked, breaks, write)
 	}
 	s.expect(t, "a time-out", refused, s.by.checked, optional(impatient(call(javaHTTP, write, s.stallJava))), write)
+}
+
+// expectHiddenError plays a plan that commits although a controller hides an exception behind status 200. Go reports that
+// in the background, so the report has to arrive before the next plan counts its hazards.
+func (s *withStarter) expectHiddenError(t *testing.T, rows int, steps ...step) {
+	const kind = "hidden-error"
+	before := s.hazards(t)[kind]
+	got, err := s.play(t, s.by.preset, steps...)
+	require.NoError(t, err)
+	assert.Equal(t, rows, got.rows)
+	assert.Contains(t, []string{"", kind}, got.hazards)
+	s.awaitHazard(t, kind, before, "threw MoreHandlers.Declined")
 }
 
 func (s *withStarter) testJavaInTheMiddle(t *testing.T) {
@@ -248,7 +267,7 @@ func (s *withStarter) testTraps(t *testing.T) {
 	before := s.hazards(t)["lost-xid"]
 	_, err := s.play(t, nil, ordered(write, call("rollback+"), call(s.goHTTP, write)))
 	assert.Error(t, err)
-	s.awaitLostXID(t, before, "followed a manual rollback")
+	s.awaitHazard(t, "lost-xid", before, "followed a manual rollback")
 }
 
 func (s *withStarter) testSuspended(t *testing.T) {
@@ -270,7 +289,7 @@ func (s *withStarter) testLostXID(t *testing.T) {
 	})
 	require.NoError(t, err)
 	assert.Equal(t, rows, s.rows(t))
-	s.awaitLostXID(t, before, "has lost TX_XID")
+	s.awaitHazard(t, "lost-xid", before, "has lost TX_XID")
 }
 
 func (s *withStarter) testRefusal(t *testing.T) {
@@ -295,10 +314,10 @@ func (s *withStarter) hazard(t *testing.T, kind string) (found operator.Hazard) 
 	return found
 }
 
-// awaitLostXID waits for a report that Java sends in the background.
-func (s *withStarter) awaitLostXID(t *testing.T, before uint64, cause string) {
-	for deadline := time.Now().Add(patience); s.hazards(t)["lost-xid"] == before; time.Sleep(20 * time.Millisecond) {
-		require.True(t, time.Now().Before(deadline), "Java has not reported the lost XID")
+// awaitHazard waits for a report that a service sends in the background.
+func (s *withStarter) awaitHazard(t *testing.T, kind string, before uint64, cause string) {
+	for deadline := time.Now().Add(patience); s.hazards(t)[kind] == before; time.Sleep(20 * time.Millisecond) {
+		require.True(t, time.Now().Before(deadline), "no hazard %s has been reported", kind)
 	}
-	assert.Contains(t, s.hazard(t, "lost-xid").Cause, cause)
+	assert.Contains(t, s.hazard(t, kind).Cause, cause)
 }

@@ -69,7 +69,7 @@ type world struct {
 	transfers []*transfer
 }
 
-var long = flag.Bool("long", false, "also kill the Java service between the phases, and start it again")
+var long = flag.Bool("long", false, "also run the slow tests: kills of the Java service, more versions of Seata, and generated purchases")
 
 // Every story is told in one world: a JVM takes seconds to start.
 func TestDubboJava(t *testing.T) {
@@ -217,11 +217,16 @@ func (w *world) beginInGo(t *testing.T, f *transfer) (there string) {
 // dials on one client write to the same options. Triple takes its limit from the client, dubbo from the call.
 func dial(t *testing.T, over, service string) *dubboclient.Connection {
 	t.Helper()
+	return dialAddress(t, address(over, javaPorts), service)
+}
+
+func dialAddress(t *testing.T, url, service string) *dubboclient.Connection {
+	t.Helper()
 	options := []dubboclient.ReferenceOption{
-		dubboclient.WithInterface(service), dubboclient.WithURL(address(over, javaPorts)), dubboclient.WithFilter(dubbo.ConsumerFilter),
+		dubboclient.WithInterface(service), dubboclient.WithURL(url), dubboclient.WithFilter(dubbo.ConsumerFilter),
 		dubboclient.WithSerialization(constant.Hessian2Serialization),
 	}
-	if over == constant.TriProtocol {
+	if strings.HasPrefix(url, constant.TriProtocol+":") {
 		options = append(options, dubboclient.WithProtocolTriple())
 	} else {
 		options = append(options, dubboclient.WithProtocolDubbo())

@@ -1,6 +1,7 @@
 package qiao.plans;
 
 import feign.Request;
+import feign.Retryer;
 import java.net.URI;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
@@ -13,6 +14,7 @@ import org.springframework.cloud.openfeign.FeignClient;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Primary;
+import org.springframework.http.client.SimpleClientHttpRequestFactory;
 import org.springframework.stereotype.Component;
 import org.springframework.web.bind.annotation.PostMapping;
 import org.springframework.web.bind.annotation.RequestParam;
@@ -25,12 +27,28 @@ import org.springframework.web.client.RestTemplate;
 class MoreCalls extends Calls {
     private final RestClient patientClient;
     private final RestClient impatientClient;
+    private final Calls opaqueCalls;
     private final FeignRunner feign;
+    private final RetryingFeignRunner retryingFeign;
 
     @FeignClient(name = "runner", url = "http://unused")
     interface FeignRunner {
         @PostMapping("/run")
         String run(URI address, Request.Options options, @RequestParam("plan") String plan);
+    }
+
+    @FeignClient(name = "retrying-runner", url = "http://unused", configuration = OneRetry.class)
+    interface RetryingFeignRunner {
+        @PostMapping("/run")
+        String run(URI address, Request.Options options, @RequestParam("plan") String plan);
+    }
+
+    /** Makes Feign repeat a call once after a time-out. Feign does not repeat a call that gets an error status. */
+    static class OneRetry {
+        @Bean
+        Retryer retryer() {
+            return new Retryer.Default(1, 1, 2);
+        }
     }
 
     @Configuration
@@ -45,18 +63,40 @@ class MoreCalls extends Calls {
         RestClient impatientClient(RestClient.Builder builder) {
             return builder.requestFactory(requests(true)).build();
         }
+
+        @Bean
+        RestTemplate patientOpaqueTemplate() {
+            return opaqueTemplate(false);
+        }
+
+        @Bean
+        RestTemplate impatientOpaqueTemplate() {
+            return opaqueTemplate(true);
+        }
+
+        /** Returns a template whose time-out the starter cannot learn, because its request factory is a subclass. */
+        private static RestTemplate opaqueTemplate(boolean impatient) {
+            var requests = new SimpleClientHttpRequestFactory() {};
+            requests.setReadTimeout(timeoutMillis(impatient));
+            return new RestTemplate(requests);
+        }
     }
 
     MoreCalls(
             RestTemplate patientTemplate,
             RestTemplate impatientTemplate,
+            RestTemplate patientOpaqueTemplate,
+            RestTemplate impatientOpaqueTemplate,
             RestClient patientClient,
             RestClient impatientClient,
-            FeignRunner feign) {
+            FeignRunner feign,
+            RetryingFeignRunner retryingFeign) {
         super(patientTemplate, impatientTemplate);
         this.patientClient = patientClient;
         this.impatientClient = impatientClient;
+        this.opaqueCalls = new Calls(patientOpaqueTemplate, impatientOpaqueTemplate);
         this.feign = feign;
+        this.retryingFeign = retryingFeign;
     }
 
     @Override
@@ -65,6 +105,8 @@ class MoreCalls extends Calls {
         String at = address.substring(plus + 1);
         return switch (address.substring(0, plus + 1)) {
             case "feign+" -> plan -> feign.run(URI.create(at), options(impatient), plan);
+            case "retryingfeign+" -> plan -> retryingFeign.run(URI.create(at), options(impatient), plan);
+            case "opaque+" -> opaqueCalls.runnerAt(at, impatient);
             case "restclient+" -> plan -> post(impatient ? impatientClient : patientClient, at, plan);
             case "async+" -> plan -> callLater(at, impatient, plan).join();
             case "unawaited+" -> plan -> String.valueOf(callLater(at, impatient, plan));
