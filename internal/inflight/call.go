@@ -16,6 +16,8 @@ type Call struct {
 	// Call is what the request carries.
 	ext.Call
 	scope *Scope
+	// queueLimit is the parameter that limits the called service's wait for rows, or "".
+	queueLimit string
 
 	// The other fields are guarded by scope.mu.
 
@@ -58,6 +60,7 @@ func NewCall(ctx context.Context) *Call {
 	if s == nil {
 		return c
 	}
+	c.queueLimit = s.queueLimit(ctx)
 	c.Checked = s.call.Checked
 	c.Retry = s.call.Retry
 	c.Trail = s.call.Trail
@@ -85,9 +88,9 @@ func (c *Call) Describe(name, idempotencyKey string) {
 // path has no room for another number: a request with the same value counts as forwarded.
 func (c *Call) Header() string {
 	if s := c.scope; s != nil && c.Path == s.call.Path {
-		return c.String() + ";from=" + strconv.FormatUint(s.id, 36)
+		return c.String() + ";from=" + strconv.FormatUint(s.id, 36) + c.queueLimit
 	}
-	return c.String()
+	return c.String() + c.queueLimit
 }
 
 // firstNumbers is the range in which a handler's numbering of its calls begins.

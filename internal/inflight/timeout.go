@@ -66,6 +66,19 @@ func (t *CallerTimeout) callerWaits() bool {
 	return t != nil && !t.ended.Load() && time.Now().Before(t.deadline)
 }
 
+// queueLimit returns the parameter of Qiao-Call that keeps a Java service with the starter from making this scope late by
+// queueing for rows. In an unchecked transaction, a handler that is late may be repeated, and both runs would commit. It
+// does not know the deadlines of all its callers, so it allows no queueing.
+func (s *Scope) queueLimit(ctx context.Context) string {
+	if !s.IsInitiator() && !s.call.Checked {
+		return ext.WithQueueLimit("", 0)
+	}
+	if t := CallerTimeoutOf(ctx); t.callerWaits() {
+		return ext.WithQueueLimit("", t.LimitWait(ext.MaxCallTimeout))
+	}
+	return ""
+}
+
 // AdmitBranch returns ErrCallerTimedOut if the caller has timed out, and the handler has neither registered a branch of
 // transaction xid nor made a call. A handler that has done part of its work may finish it, because the retry of an
 // idempotent service may count on that. So may a handler in a checked transaction: its branch is an orphan, and the

@@ -8,6 +8,8 @@ import (
 	"github.com/stretchr/testify/assert"
 
 	"github.com/qiao-tx/qiao/internal/inflight"
+	"github.com/qiao-tx/qiao/protocol/ext"
+	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
 func TestTheLimitOfALockWait(t *testing.T) {
@@ -34,4 +36,21 @@ func TestTheLimitOfALockWait(t *testing.T) {
 		assert.Equal(t, time.Hour, short.LimitWait(time.Hour), "the caller has gone")
 		assert.False(t, short.Imminent())
 	})
+}
+
+func TestACallTellsJavaHowLongItMayQueue(t *testing.T) {
+	const x = "h:1:42"
+	ctx := xid.NewContext(t.Context(), x)
+	unchecked, _ := inflight.Enter(ctx, ext.Call{XID: x, Path: "1."})
+	withoutReceipts, _ := inflight.Enter(ctx, ext.Call{XID: x})
+	checked, _ := inflight.Enter(ctx, ext.Call{XID: x, Path: "1.", Checked: true})
+	assert.Regexp(t, ";wait=0$", inflight.NewCall(unchecked).Header())
+	assert.Regexp(t, ";wait=0$", inflight.NewCall(withoutReceipts).Header())
+	assert.NotContains(t, inflight.NewCall(checked).Header(), "wait")
+
+	defer inflight.Open(x).Close()
+	assert.NotContains(t, inflight.NewCall(ctx).Header(), "wait", "the initiator")
+	provider, end := inflight.WithCallerTimeout(ctx, time.Now().Add(time.Hour))
+	defer end()
+	assert.Regexp(t, `;wait=3\d{6}$`, inflight.NewCall(provider).Header(), "an initiator that is a Dubbo provider")
 }

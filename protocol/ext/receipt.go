@@ -75,6 +75,12 @@ func WithCallTimeout(call string, timeout time.Duration) string {
 	return call + ";timeout=" + strconv.FormatInt(max(min(timeout, MaxCallTimeout).Milliseconds(), 1), 10)
 }
 
+// WithQueueLimit appends the parameter wait to a value of Qiao-Call. It says how long a Java service with the starter
+// may queue for rows. It goes before the parameter timeout.
+func WithQueueLimit(call string, limit time.Duration) string {
+	return call + ";wait=" + strconv.FormatInt(limit.Milliseconds(), 10)
+}
+
 // WithoutCallTimeout reverses WithCallTimeout.
 func WithoutCallTimeout(call string) string {
 	call, _, _ = strings.Cut(call, ";timeout=")

@@ -4,6 +4,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
 import org.apache.dubbo.rpc.RpcContext;
@@ -26,6 +27,11 @@ final class Attachments {
         return DUBBO_3
                 ? RpcContext.getServerAttachment().getObjectAttachments()
                 : RpcContext.getContext().getObjectAttachments();
+    }
+
+    /** Returns the calling application that a request will arrive with. Dubbo 2.7 adds it only after the filters. */
+    static String sender(Map<String, Object> request) {
+        return Objects.toString(get(DUBBO_3 ? request : forwarded(), SENDER), "");
     }
 
     /** Returns the text of an attachment, or null. */

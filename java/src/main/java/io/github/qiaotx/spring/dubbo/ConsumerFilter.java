@@ -10,7 +10,6 @@ import io.github.qiaotx.spring.seata.SeataPackage;
 import java.util.Collections;
 import java.util.List;
 import java.util.Map;
-import java.util.Objects;
 import java.util.Optional;
 import org.apache.dubbo.common.constants.CommonConstants;
 import org.apache.dubbo.common.extension.Activate;
@@ -37,7 +36,7 @@ public final class ConsumerFilter implements Filter {
             return invoker.invoke(invocation);
         }
         OutgoingCall call = begun.get();
-        String sender = Objects.toString(Attachments.get(attachments, Attachments.SENDER), "");
+        String sender = Attachments.sender(attachments);
         String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
         // Dubbo sends its time-out with a one-way call too, although nobody waits for that or repeats it.
         String timeout = RpcUtils.isOneway(invoker.getUrl(), invocation) ? ";timeout=" + Caller.NEVER : "";

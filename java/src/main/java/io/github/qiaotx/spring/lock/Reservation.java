@@ -21,8 +21,8 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
 /**
- * The place of one connection's local transaction in the queue: the rows that it has been granted, and the time that it
- * has spent waiting. Only the thread that uses the connection calls it.
+ * The place of one connection's local transaction in the queue: the rows that it has asked for, and those
+ * that it has been granted. Only the thread that uses the connection calls it.
  *
  * <p>A wait that fails is no error, because the statement may not match the rows. The statement then runs, and Seata
  * polls for the locks as usual. But the polling, too, has to end before the caller gives up.
