@@ -44,11 +44,31 @@ func TestStacks(t *testing.T) {
 	}
 }
 
+// TestWarningsAtStartUp starts a service with dynamic-datasource on settings that give up a feature.
+func TestWarningsAtStartUp(t *testing.T) {
+	leaveToMakeStarter(t)
+	m := openMarket(t, boot40)
+	const noProxies = "spring.datasource.dynamic.seata=false"
+	for warning, properties := range map[string][]string{
+		"Rollbacks may restore nothing":    {noProxies, "seata.enable-auto-data-source-proxy=true"},
+		"No data source has Seata's proxy": {noProxies},
+		"because qiao.lock-wait is 0":      {"qiao.lock-wait=0"},
+	} {
+		t.Run(warning, func(t *testing.T) {
+			s := m.startShop(t, properties...)
+			assert.NotEmpty(t, s.logLines(warning))
+			assert.Len(t, s.logLines("no data source has the lock queue"), 1)
+			assert.Empty(t, s.order(t, takeFrom("main")).Exception)
+		})
+	}
+}
+
 // testStartUpLine checks that one line names the data sources with a queue, and that no other data source has a warning.
 func (s *shop) testStartUpLine(t *testing.T) {
 	lines := s.logLines(startUpLine)
 	require.Len(t, lines, 1)
 	assert.Regexp(t, "INFO.*lock queue", lines[0])
+	assert.Empty(t, s.logLines("Seata's proxy"), "a warning of unprotected data sources")
 	for name, db := range s.databases {
 		assert.Equal(t, name != "late" && name != "unpooled", strings.Contains(lines[0], db.resourceID), "%s in %s", name, lines[0])
 		warnings := s.logLines("The lock queue is off for " + db.resourceID + ", because ")
