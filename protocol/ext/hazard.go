@@ -61,7 +61,7 @@ const (
 
 var remedies = map[HazardKind]string{
 	HazardOrphan:         "a call was repeated, or failed after it had written: if the transaction committed, correct its data, and set tm.Config.Checked so that such transactions roll back",
-	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated, that fail after they have written, or whose hidden errors nobody checks",
+	HazardRefused:        "the transaction rolls back, so there is nothing to repair; if this is frequent, find the calls that are repeated or that fail after they have written",
 	HazardLostBranch:     "if the transaction committed, redo the branch's work; use synchronous replication",
 	HazardLostXID:        "let every proxy pass TX_XID (nginx: underscores_in_headers on), or set carry.Policy.JoinWithoutXID",
 	HazardMissingReceipt: "add Qiao's middleware to the called service, and undo what it has written outside of the transaction",

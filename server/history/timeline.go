@@ -205,8 +205,7 @@ func (p *progress) event(e entry) operator.Event {
 func addReport(t *operator.Timeline, kind string, h operator.Hazard) {
 	addHazard(t, operator.TimelineHazard{
 		At: h.At, Kind: kind, Application: h.Application, Cause: protocol.Truncate(h.Cause, maxDetail), HazardSubject: h.HazardSubject,
-		Remedy:   ext.HazardKind(kind).RemedyFor(""), // the history does not store the kind of client
-		Harmless: ext.HazardKind(kind).Harmless(),
+		Remedy: ext.HazardKind(kind).Remedy(), Harmless: ext.HazardKind(kind).Harmless(),
 	})
 }
 

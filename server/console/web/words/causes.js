@@ -61,6 +61,7 @@ export const causes = {
     "如果是延迟执行的取消或超时中间件结束了它的 context，请设置 client.Config.Preset",
 
   // Calls and their replies.
+  "a write was refused, because the caller had timed out and may have repeated the call": "一次写入被拒绝，因为调用方已经超时，可能已重复该调用",
   "the call {Call} has succeeded without a receipt": "调用 {Call} 成功了，但没有回执",
   "the call {Call} has a success status, but its handler threw {Exception}": "调用 {Call} 的状态为成功，但其处理器抛出了 {Exception}",
   "in a retry, the call {Call} has succeeded without doing any work, so its reply may be a stored one of the attempt that was rolled back":

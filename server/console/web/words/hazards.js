@@ -3,7 +3,7 @@
 /** @type {Record<string, string>} */
 export const remedies = {
   "orphan-branch": "某次调用被重复执行，或在写入之后失败。如果事务已提交，请修正其数据；设置 tm.Config.Checked 可使这类事务回滚。",
-  "refused-commit": "事务会回滚，无需修复。如果经常出现，请找出被重复执行、在写入之后失败，或其被掩盖的错误无人检查的调用。",
+  "refused-commit": "事务会回滚，无需修复。如果经常出现，请找出被重复执行或在写入之后失败的调用。",
   "lost-branch": "如果事务已提交，请重做该分支的工作；请使用同步复制。",
   "lost-xid": "让每个代理都传递 TX_XID（nginx：underscores_in_headers on），或设置 carry.Policy.JoinWithoutXID。",
   "missing-receipt": "为被调用的服务加上 Qiao 的中间件，并撤销它在事务之外写入的内容。",
