@@ -83,7 +83,11 @@ export const hazardKinds = Object.keys(remedies);
  * What to do about hazards, in the language of the page.
  * @param {{ kind: string, remedy: string, client?: string }} found
  */
-export const hazardRemedy = (found) => (current === "zh" && remedyFor(found.kind, found.client)) || found.remedy;
+export function hazardRemedy(found) {
+  // Without a client, the server's remedy has either both wordings or, on a timeline, only Go's.
+  const client = found.client ?? (found.remedy.includes("(in Java") ? undefined : "go");
+  return (current === "zh" && remedyFor(found.kind, client)) || found.remedy;
+}
 
 /**
  * What this browser remembers, if it may remember anything.
