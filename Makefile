@@ -216,7 +216,7 @@ hotrow: build ## a Spring service with and without the starter: failures on one 
 overload: build ## a server on 15 % of a processor that is asked for three times what it can do: who is refused, how long the others take (needs root)
 	@script/overload $(OVERLOAD)
 
-docs: ## regenerate what is generated under docs/
+docs: ## regenerate the generated parts of the manual and of the pages beside the code
 	go test ./server/config -run Documentation -update
 	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
@@ -225,7 +225,7 @@ chart: ## check the Helm chart and render its examples to charts/rendered, which
 	go -C script/chart build -tags helm -o ../../bin/render .
 	bin/render
 
-compat: ## Java clients of all versions on this coordinator and on Java's; prints docs/compatibility.md (needs Maven, takes half an hour)
+compat: ## Java clients of all versions on this coordinator and on Java's; prints test/compat/README.md (needs Maven, takes half an hour)
 	go test -count=1 -v -timeout 90m ./test/compat -clients all -processes all -coordinators qiao,java -rewrite
 	go test -count=1 -v -timeout 90m ./test/javaclient ./test/javatc -long
 	go -C client/dubbo test -count=1 -v -timeout 90m ./internal/dubbojava -long

@@ -9,7 +9,7 @@ func newFrameCommand() *cobra.Command {
 		Use:   "frame",
 		Short: "Decode, encode and watch frames of Seata's protocol",
 		Long: `frame decodes and encodes frames of Seata's protocol, and shows live traffic.
-See docs/frame.md for the objects that it prints and reads.`,
+See protocol/FRAME.md for the objects that it prints and reads.`,
 		Example: `  echo dada0100000010001003010000000001 | qiao frame decode
   tcpdump -i lo -w - tcp port 8091 | qiao frame decode
   qiao frame proxy 127.0.0.1:8092 127.0.0.1:8091`,

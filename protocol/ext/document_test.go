@@ -23,11 +23,11 @@ import (
 
 const (
 	root = "../.."
-	page = root + "/docs/extensions.md"
+	page = "../EXTENSIONS.md"
 )
 
 var (
-	rewrite = flag.Bool("rewrite", false, "write the generated parts of docs/extensions.md")
+	rewrite = flag.Bool("rewrite", false, "write the generated parts of protocol/EXTENSIONS.md")
 	// generated matches a part of the page, and the source file that it comes from.
 	generated = regexp.MustCompile(`(?s)(<!-- generated from protocol/ext/(\S+) -->\n).*?<!-- end -->`)
 	wireTypes = map[string]string{"bool": "flag", "int": "number", "int64": "number", "uint64": "number", "time.Duration": "number", "protocol.GlobalStatus": "number", "Millis": "milliseconds", "Capabilities": "see text"}
@@ -142,7 +142,7 @@ func TestDocumentHasEveryName(t *testing.T) {
 				}
 				for _, match := range pattern.FindAllStringSubmatch(read(t, path.Join(root, name)), -1) {
 					if found++; !strings.Contains(document, "`"+cmp.Or(match[1:]...)+"`") {
-						t.Errorf("%s: describe `%s` in docs/extensions.md", name, cmp.Or(match[1:]...))
+						t.Errorf("%s: describe `%s` in protocol/EXTENSIONS.md", name, cmp.Or(match[1:]...))
 					}
 				}
 				return nil

@@ -1,7 +1,7 @@
 // Package ext encodes and decodes Qiao's extensions of Seata's protocol. No other package uses the keys of a head map.
 //
 // Each extension is a type X, with a method Head that encodes it and a function ParseX that decodes it. The tag of a
-// field names its key. docs/extensions.md is generated from the comments of these types, so they are written for the
+// field names its key. protocol/EXTENSIONS.md is generated from the comments of these types, so they are written for the
 // author of a client in any language.
 package ext
 

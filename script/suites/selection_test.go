@@ -50,7 +50,7 @@ func TestTheSelectionUnderstandsThisTree(t *testing.T) {
 	} {
 		require.Contains(t, selectAffected(packages, []string{file}).dependent, dependent, file)
 	}
-	s := selectAffected(packages, []string{"docs/states.md"})
+	s := selectAffected(packages, []string{"server/txn/STATES.md"})
 	require.Contains(t, s.pageTests, "server/txn")
 	require.Contains(t, s.unknown, "script/mutants")
 	require.Equal(t, set{tidyDir: true}, s.near)

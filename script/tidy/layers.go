@@ -285,7 +285,7 @@ func Packages() []Package {
 		{"test/javaclient", false, "tests with unmodified Java Seata clients, one of them a Spring Boot service", nil},
 		{"internal/testing/javapeer", false, "runs Java programs with a Seata client, for tests", []string{"internal/testing/testenv"}},
 		{"test/starter", false, "tests of the Spring Boot starter", nil},
-		{"test/compat", false, "runs Java clients of eight versions on our coordinator and on Java's; generates docs/compatibility.md", nil},
+		{"test/compat", false, "runs Java clients of eight versions on our coordinator and on Java's; generates test/compat/README.md", nil},
 		{"test/faults", false, "kills real processes in the middle of real transactions, for tests", nil},
 		{"test/javatc", false, "end-to-end tests of the SDK on an unmodified Java coordinator and on ours", nil},
 		{"test/seatago", false, "tests in which a service of seata-go works with our coordinator, and beside our services; a module of its own", nil},

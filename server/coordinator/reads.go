@@ -113,7 +113,7 @@ func (c *Coordinator) checkRead(ctx context.Context, m *protocol.GlobalLockQuery
 	}
 	read, err := parseRead(m.ApplicationData)
 	if err != nil {
-		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckRead of docs/extensions.md: %v", err)
+		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckRead of protocol/EXTENSIONS.md: %v", err)
 	}
 	q.forRead = true
 	decided, held, err := q.check(ctx)
@@ -182,7 +182,7 @@ func (c *Coordinator) checkWrites(ctx context.Context, m *protocol.GlobalLockQue
 	}
 	writes, err := parseWrites(m.ApplicationData)
 	if err != nil {
-		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckWrites of docs/extensions.md: %v", err)
+		return refusedQuery(protocol.ExceptionLockableCheckFailed, "the application data is no CheckWrites of protocol/EXTENSIONS.md: %v", err)
 	}
 	caller := readset.Caller{Transaction: sequenceOf(m.XID), Resources: c.resourcesOf(m)}
 	c.reads.Lock()

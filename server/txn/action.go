@@ -11,7 +11,7 @@ import (
 	"github.com/qiao-tx/qiao/storage"
 )
 
-// action is one part of a transition. Its name is what docs/states.md prints.
+// action is one part of a transition. Its name is what STATES.md prints.
 type action struct {
 	name string
 	run  func(*step)

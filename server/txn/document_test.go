@@ -14,13 +14,13 @@ func rewriting() bool { return flag.Lookup("rewrite").Value.String() == "true" }
 
 // The document that people read must be the table that runs.
 func TestDocumentIsPrintedFromTheTable(t *testing.T) {
-	const path = "../../docs/states.md"
+	const path = "./STATES.md"
 	if rewriting() {
 		require.NoError(t, os.WriteFile(path, []byte(Document()), 0o644))
 	}
 	written, err := os.ReadFile(path)
 	require.NoError(t, err)
-	require.Equal(t, Document(), string(written), "docs/states.md is stale: run make docs")
+	require.Equal(t, Document(), string(written), "server/txn/STATES.md is stale: run make docs")
 }
 
 // Every phase must say what it does on every event, and the last row for an

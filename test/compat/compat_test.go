@@ -23,13 +23,13 @@ var (
 	coordinatorsFlag = flag.String("coordinators", kindQiao, "the coordinators to run them on: qiao, java, or qiao,java")
 	processesFlag    = flag.String("processes", "2.6.0", "the versions that also show what more processes of an application see, or all")
 	onlyFlag         = flag.String("only", "", "carry out, and compare or keep, only the steps whose name contains this")
-	rewrite          = flag.Bool("rewrite", false, "keep what is seen, and print docs/compatibility.md anew")
+	rewrite          = flag.Bool("rewrite", false, "keep what is seen, and print test/compat/README.md anew")
 )
 
 func TestMain(m *testing.M) { leaks.VerifyTestMain(m) }
 
 // TestClients runs the scenario. What the clients see must be what was kept,
-// from which docs/compatibility.md is printed. Any change of an answer, a code,
+// from which test/compat/README.md is printed. Any change of an answer, a code,
 // a status, the order of calls or the choice of a process turns it red.
 func TestClients(t *testing.T) {
 	testenv.NeedJava(t)
@@ -75,5 +75,5 @@ func (r *run) compare(kind string) {
 		return
 	}
 	assert.Equal(r.t, string(format(kept)), string(format(whole)),
-		"client %s does not see what docs/compatibility.md says; if that is right, run make compat", r.version)
+		"client %s does not see what test/compat/README.md says; if that is right, run make compat", r.version)
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/internal/testing/testenv"
 )
 
-const documentPath = "../../docs/compatibility.md"
+const documentPath = "./README.md"
 
 // The document that people read is what the clients saw, every difference has
 // an explanation, and every explanation a difference.
@@ -28,7 +28,7 @@ func TestDocumentIsWhatTheClientsSaw(t *testing.T) {
 	}
 	written, err := os.ReadFile(documentPath)
 	require.NoError(t, err)
-	require.Equal(t, text, string(written), "docs/compatibility.md is stale: run make compat")
+	require.Equal(t, text, string(written), "test/compat/README.md is stale: run make compat")
 }
 
 // pair is what one version saw on both coordinators; java is nil where the

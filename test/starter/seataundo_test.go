@@ -16,7 +16,7 @@ import (
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
-// extendedClient follows docs/extensions.md, and undoes every branch that it is sent.
+// extendedClient follows protocol/EXTENSIONS.md, and undoes every branch that it is sent.
 type extendedClient struct {
 	t      *testing.T
 	conn   *rpc.Conn
