@@ -13,7 +13,7 @@ type Config struct {
 	Timeout time.Duration
 	// Checked refuses the hazards that are otherwise only reported, in every service that takes part. Above all, a
 	// transaction rolls back with ErrMismatch if it has work that its function does not know of, such as that of a call
-	// which a proxy has repeated. It needs Qiao's coordinator. See docs/checked.md.
+	// which a proxy has repeated. It needs Qiao's coordinator. See docs/preset.md.
 	Checked bool
 	// RollbackIfGone has the coordinator roll back an undecided transaction of Run when it has not heard from this
 	// process for five seconds, so that a killed service does not keep rows locked until the time-out. A process that

@@ -31,7 +31,9 @@ func ExampleGuard_Load() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, Preset: 2, TM: tm.Config{Guard: guard}})
+	c, err := client.Open(ctx, client.Config{
+		Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "orders", Preset: 2, TM: tm.Config{Guard: guard},
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -71,7 +73,7 @@ func TestThePageShowsTheExamples(t *testing.T) {
 		}
 		return strings.Join(lines, "\n")
 	}
-	page, err := os.ReadFile("../../docs/flow-control.md")
+	page, err := os.ReadFile("../../docs/tracing.md")
 	require.NoError(t, err)
 	_, section, found := strings.Cut(string(page), "\n## Flow control\n")
 	require.True(t, found)

@@ -1,5 +1,5 @@
 // Cloudwego is a shop of three services: order begins a global transaction, stock joins it over Kitex, and account
-// over Hertz. Run it with "go run ."; docs/frameworks.md explains it.
+// over Hertz. Run it with "go run ."; docs/propagation.md explains it.
 package main
 
 // To regenerate kitex_gen, run "go install tool", put protoc on the PATH, and run "go generate".

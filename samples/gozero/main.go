@@ -1,5 +1,5 @@
 // Gozero is a shop of three go-zero services: order begins a global transaction, stock joins it over zrpc, and account
-// over rest. Run it with "go run -tags no_k8s ."; docs/frameworks.md explains it.
+// over rest. Run it with "go run -tags no_k8s ."; docs/propagation.md explains it.
 package main
 
 import (

@@ -1,5 +1,5 @@
 // Kratos is a shop of three Kratos services: order begins a global transaction, stock joins it over gRPC, and account
-// over HTTP. Run it with "go run ."; docs/frameworks.md explains it.
+// over HTTP. Run it with "go run ."; docs/propagation.md explains it.
 package main
 
 import (
