@@ -84,7 +84,7 @@ func TestDocumentationListsWhatACentreMayHave(t *testing.T) {
 			fmt.Fprintf(&own, "| `qiao.%s` | %s |\n", s.Key, when)
 		}
 	}
-	compare(t, "centres-reference.md", "used keys", used.String())
-	compare(t, "centres-reference.md", "unused keys", unused.String())
+	compare(t, "centres.md", "used keys", used.String())
+	compare(t, "centres.md", "unused keys", unused.String())
 	compare(t, "centres.md", "own keys", own.String())
 }
