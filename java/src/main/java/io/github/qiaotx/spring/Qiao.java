@@ -28,7 +28,7 @@ public final class Qiao {
         }
     }
 
-    /** Is {@link #acceptErrors(Supplier)} for calls without a result. */
+    /** Like {@link #acceptErrors(Supplier)}, for calls without a result. */
     public static void acceptErrors(Runnable calls) {
         try (Binding unused = AcceptedErrors.bind()) {
             calls.run();

@@ -81,14 +81,14 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (name != null && name.startsWith(Constants.SAGA_TRANS_NAME_PREFIX)) { // its steps may be repeated
             return seata.begin(application, group, name, timeout);
         }
-        boolean wasInUse = Coordinator.inUse();
+        boolean wasInUse = Coordinator.prepareClient();
         String key = TransactionalMethods.businessKey().orElse("");
         try (Exchange exchange = Exchange.open(GlobalBeginRequest.class, "qiao-checked", flag(), "qiao-key", key)) {
             String xid = seata.begin(application, group, name, timeout);
             if (checked && !exchange.answer().containsKey("qiao-compared")) {
                 throw refuseBegin(xid, "qiao.checked");
             }
-            if (wasInUse || Coordinator.inUse()) { // the begin may have made the first connection
+            if (wasInUse || Coordinator.prepareClient()) { // the begin may have made the first connection
                 track(Scope.ofInitiator(xid, checked, Caller.current()), timeout);
             } else if (refuseHiddenErrors) {
                 throw refuseBegin(xid, "qiao.refuse-hidden-errors");
@@ -150,7 +150,8 @@ final class ReceiptTransactionManager implements TransactionManager {
         if (scope.caller().isLateBecauseOfDelay() && rollsBack(xid, Delays.CAUSE)) {
             throw new CommitRefusedException(xid, Delays.CAUSE + "; give the call a longer time-out");
         }
-        if (Coordinator.problem().isPresent() && checked && rollsBack(xid, "")) {
+        Coordinator.prepareClient();
+        if (checked && Coordinator.problem().isPresent() && rollsBack(xid, "")) {
             throw new CommitRefusedException(xid, cannotCheck("qiao.checked"));
         }
         try (Exchange exchange = Exchange.open(GlobalCommitRequest.class, commitHead(scope, receipt))) {

@@ -21,7 +21,7 @@ public final class Outgoing {
      * @param mayWrite false if the call only reads
      */
     public static Optional<OutgoingCall> begin(String name, String requestXid, boolean mayWrite) {
-        if (!Coordinator.inUse()) {
+        if (!Coordinator.prepareClient()) {
             return Optional.empty();
         }
         // The work of a try or of a saga's step has a compensation. If it joined as well, it would be undone twice.

@@ -26,7 +26,7 @@ import org.apache.seata.core.model.BranchType;
 public final class ConsumerFilter implements Filter {
     @Override
     public Result invoke(Invoker<?> invoker, Invocation invocation) {
-        if (!Coordinator.inUse()) {
+        if (!Coordinator.prepareClient()) {
             return invoker.invoke(invocation);
         }
         Map<String, Object> attachments = invocation.getObjectAttachments();
@@ -39,6 +39,7 @@ public final class ConsumerFilter implements Filter {
         String sender = Attachments.sender(attachments);
         String address = ";via=" + Attachments.escape(sender) + ";to=" + Attachments.escape(target);
         // Dubbo sends its time-out with a one-way call too, although nobody waits for that or repeats it.
+        // A Java provider can recognize such a call by its frame, but a Go provider needs this parameter.
         String timeout = RpcUtils.isOneway(invoker.getUrl(), invocation) ? ";timeout=" + Caller.NEVER : "";
         Attachments.remove(attachments, Call.HEADER);
         invocation.setAttachment(Call.HEADER, call.header() + typeOf(attachments) + timeout + address);

@@ -24,7 +24,7 @@ import org.apache.seata.core.context.RootContext;
 public final class ProviderFilter implements Filter {
     @Override
     public Result invoke(Invoker<?> invoker, Invocation invocation) {
-        if (!Coordinator.inUse()) {
+        if (!Coordinator.prepareClient()) {
             return invoker.invoke(invocation);
         }
         Map<String, Object> attachments = invocation.getObjectAttachments();

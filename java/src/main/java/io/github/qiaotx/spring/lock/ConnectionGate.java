@@ -21,14 +21,18 @@ import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
 /**
- * Shares a pool between the statements that wait for rows and everybody else. While nobody waits, it does nothing.
+ * Keeps statements that wait for rows from using up a connection pool. While no statement waits, it does nothing.
+ *
+ * <p>For example, in a pool of ten connections:
  *
  * <ul>
- *   <li>Waiters may keep half of the pool's connections. Further ones give theirs back if they can.
- *   <li>Those that cannot may keep all connections but one, which the row's holder needs to go on or to roll back. The
- *       gate then holds new global transactions back, in the order of their arrival.
- *   <li>If it has held one back for too long, the pool is <em>rationed</em>: the waits beyond the half are cut short.
- *       That lasts until a wait is granted, or none is left.
+ *   <li>Five statements may keep their connections while they wait. Further statements return their connections to
+ *       the pool first.
+ *   <li>A statement whose local transaction has already read or written cannot return its connection. Up to nine
+ *       statements may then wait with a connection. The tenth connection is kept for the row's holder, which needs it to
+ *       continue or to roll back. New global transactions wait at the gate, in the order of their arrival.
+ *   <li>If a new transaction has waited at the gate for a second, the pool is <em>rationed</em>: all but five waits
+ *       for rows are cancelled. Rationing ends when a statement gets its rows, or when no statement waits any more.
  * </ul>
  */
 final class ConnectionGate {
@@ -64,13 +68,13 @@ final class ConnectionGate {
             return size() > REMEMBERED_ROWS;
         }
     };
-    private final Backlog backlog = new Backlog();
     private boolean rationed;
 
     ConnectionGate(IntSupplier poolSize) {
         this(poolSize, () -> MAX_DELAY_MILLIS);
     }
 
+    /** Tests supply the delay, so that they decide when rationing begins. */
     ConnectionGate(IntSupplier poolSize, LongSupplier maxDelay) {
         this.poolSize = poolSize;
         this.maxDelay = maxDelay;
@@ -157,11 +161,6 @@ final class ConnectionGate {
 
     boolean hasWaiters() {
         return locked(() -> !waits.isEmpty());
-    }
-
-    /** Returns the lines of this pool's waiters. */
-    Backlog backlog() {
-        return backlog;
     }
 
     // The methods from here to isAwaited require the lock.

@@ -82,7 +82,7 @@ final class LockQueue {
         return send(request, HOLDER, holder.name, "qiao-wait", String.valueOf(waitMillis));
     }
 
-    /** Is {@link #reserve} for rows that are known to be taken. It counts the wait for the meters. */
+    /** Calls {@link #reserve} for rows that are known to be taken, and counts the wait for the meters. */
     boolean await(Holder holder, Set<String> rows, long waitMillis, boolean holdsLocks) {
         long start = System.nanoTime();
         Statistics.WAITING.increment();

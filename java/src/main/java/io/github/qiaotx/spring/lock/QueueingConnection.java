@@ -1,7 +1,6 @@
 package io.github.qiaotx.spring.lock;
 
 import io.github.qiaotx.spring.call.Delays;
-import io.github.qiaotx.spring.lock.Backlog.Place;
 import io.github.qiaotx.spring.lock.Checkout.Handle;
 import io.github.qiaotx.spring.support.Proxies;
 import java.lang.reflect.InvocationHandler;
@@ -15,7 +14,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
-import java.util.function.LongPredicate;
 import java.util.regex.Pattern;
 import org.apache.seata.core.context.RootContext;
 import org.apache.seata.core.model.BranchType;
@@ -35,8 +33,7 @@ final class QueueingConnection {
     private final Checkout checkout;
     private final RowFinder finder;
     private final ConnectionGate gate;
-    private final Backlog backlog;
-    private final long maxWait;
+    private final RowWaiter waiter;
     private final Reservation reservation;
     private final Connection proxy = Proxies.create(Connection.class, this::onConnection);
 
@@ -48,17 +45,17 @@ final class QueueingConnection {
 
     private List<Object> previousValues;
 
-    private QueueingConnection(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate) {
+    private QueueingConnection(
+            Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate, Backlog backlog) {
         this.checkout = checkout;
         this.finder = finder;
         this.gate = gate;
-        this.backlog = gate.backlog();
-        this.maxWait = queue.maxWait();
+        this.waiter = new RowWaiter(checkout, gate, backlog, queue.maxWait());
         this.reservation = new Reservation(queue, finder.resource());
     }
 
-    static Connection wrap(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate) {
-        return new QueueingConnection(checkout, queue, finder, gate).proxy;
+    static Connection wrap(Checkout checkout, LockQueue queue, RowFinder finder, ConnectionGate gate, Backlog backlog) {
+        return new QueueingConnection(checkout, queue, finder, gate, backlog).proxy;
     }
 
     private Object onConnection(Object self, Method method, Object[] arguments) throws Throwable {
@@ -156,7 +153,7 @@ final class QueueingConnection {
             return;
         }
         Set<String> rows = findRows(xid, query, values);
-        if (!rows.isEmpty() && reservation.add(xid, rows, holdsLocks, this::await)) {
+        if (!rows.isEmpty() && reservation.add(xid, rows, holdsLocks, waiter)) {
             gate.granted(xid, rows);
         }
     }
@@ -172,37 +169,6 @@ final class QueueingConnection {
         } finally {
             Delays.recordSince(xid, start);
         }
-    }
-
-    /** Waits with the connection, unless many do that already and this one can be given back. */
-    private WaitResult await(Set<String> rows, long backlogLimit, LongPredicate reserve, Runnable cancel)
-            throws Throwable {
-        Place place = backlog.join(rows);
-        WaitResult result = WaitResult.REFUSED;
-        try {
-            String xid = RootContext.getXID();
-            boolean canGiveBack = !checkout.isPinned();
-            Optional<WaitResult> withConnection = canGiveBack && place.position() >= gate.half()
-                    ? Optional.empty()
-                    : gate.awaitRows(xid, rows, () -> reserve.test(maxWait), cancel, canGiveBack);
-            result = withConnection.isPresent()
-                    ? withConnection.get()
-                    : awaitWithoutConnection(xid, place, backlogLimit, reserve);
-            return result;
-        } finally {
-            place.leave(result == WaitResult.GRANTED);
-        }
-    }
-
-    private WaitResult awaitWithoutConnection(String xid, Place place, long backlogLimit, LongPredicate reserve)
-            throws Throwable {
-        gate.leave(checkout.connection());
-        boolean granted = checkout.withoutConnection(() -> {
-            long limit = place.awaitFront(Math.max(gate.size() - 1, 1), maxWait, backlogLimit);
-            return limit > 0 && reserve.test(limit);
-        });
-        gate.reenter(xid, checkout.connection());
-        return WaitResult.of(granted);
     }
 
     /** Returns whether a query is known to have matched no row. */

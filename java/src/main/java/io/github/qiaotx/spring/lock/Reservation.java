@@ -11,7 +11,6 @@ import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.function.LongPredicate;
 import org.apache.seata.core.context.GlobalLockConfigHolder;
 import org.apache.seata.core.model.GlobalLockConfig;
 import org.apache.seata.core.protocol.transaction.BranchRegisterRequest;
@@ -37,18 +36,6 @@ final class Reservation {
     /** The reservations by which the current thread has asked for rows. Seata does not say which connection registers. */
     private static final ThreadLocal<Set<Reservation>> OF_THREAD =
             ThreadLocal.withInitial(() -> Collections.newSetFromMap(new WeakHashMap<>()));
-
-    /** Runs a wait on behalf of a connection, and decides what happens to that connection meanwhile. */
-    interface Waiter {
-        /**
-         * Returns how the wait has ended.
-         *
-         * @param backlogLimit how many milliseconds the statement may spend in the {@link Backlog}
-         * @param reserve waits at the coordinator for up to the given milliseconds, and returns whether the rows are granted
-         * @param cancel makes {@code reserve} return early. Any thread may call it.
-         */
-        WaitResult await(Set<String> rows, long backlogLimit, LongPredicate reserve, Runnable cancel) throws Throwable;
-    }
 
     private final LockQueue queue;
     private final String resource;
@@ -116,7 +103,7 @@ final class Reservation {
      *
      * @param holdsLocks whether the local transaction has locks in the database
      */
-    boolean add(String xid, Set<String> rows, boolean holdsLocks, Waiter waiter) throws Throwable {
+    boolean add(String xid, Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
         if (granted.containsAll(rows)) {
             return true;
         }
@@ -135,7 +122,7 @@ final class Reservation {
         return false;
     }
 
-    private boolean await(Set<String> rows, boolean holdsLocks, Waiter waiter) throws Throwable {
+    private boolean await(Set<String> rows, boolean holdsLocks, RowWaiter waiter) throws Throwable {
         if (!queue.isCalledBySeata()) {
             return false;
         }

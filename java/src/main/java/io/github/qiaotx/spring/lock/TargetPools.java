@@ -83,6 +83,7 @@ final class TargetPools {
     }
 
     private static MethodInterceptor advice(LockQueue queue, RowFinder finder, ConnectionGate gate) {
+        Backlog backlog = new Backlog();
         return call -> {
             if (!call.getMethod().getName().equals("getConnection")
                     || call.getArguments().length == 1 // a variant of Druid's, which Seata does not call
@@ -100,7 +101,7 @@ final class TargetPools {
             if (hasWaiters) { // otherwise the time was spent in the pool, as it is without the starter
                 Delays.recordSince(xid, start);
             }
-            return QueueingConnection.wrap(new Checkout(connection, pool), queue, finder, gate);
+            return QueueingConnection.wrap(new Checkout(connection, pool), queue, finder, gate, backlog);
         };
     }
 }

@@ -50,10 +50,16 @@ public final class Coordinator {
         return enabled;
     }
 
-    /** Returns whether a node has known the starter. That stays so, because calls must not change with a reconnect. */
-    public static boolean inUse() {
+    /**
+     * Prepares Seata's client for extensions, and returns whether the starter is in use. Call it at the start of each
+     * request, call, begin and commit, because a configuration centre can turn request merging on at any time.
+     *
+     * <p>The starter is in use from the first connection to a node that supports it. It stays in use after that, so
+     * that a reconnect does not change how calls behave.
+     */
+    public static boolean prepareClient() {
         if (inUse) {
-            RequestMerging.turnOff(); // every request and transaction begins with this question
+            RequestMerging.turnOff();
         }
         return inUse;
     }
@@ -109,7 +115,7 @@ public final class Coordinator {
         String[] list = head.getOrDefault("qiao-capabilities", "").split(",", -1);
         Node node = new Node(ChannelUtil.getAddressFromChannel(channel), Arrays.asList(list));
         NODES.put(channel, node);
-        if (!inUse && node.supports(REQUIRED) && RequestMerging.turnOff()) {
+        if (node.supports(REQUIRED) && RequestMerging.turnOff()) {
             inUse = true;
         }
         warnOnce();

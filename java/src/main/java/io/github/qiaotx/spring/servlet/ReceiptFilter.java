@@ -27,7 +27,7 @@ import org.springframework.web.filter.OncePerRequestFilter;
 final class ReceiptFilter extends OncePerRequestFilter {
     @Override
     protected boolean shouldNotFilter(HttpServletRequest request) {
-        return !Coordinator.inUse();
+        return !Coordinator.prepareClient();
     }
 
     @Override

@@ -69,7 +69,7 @@ class CheckoutTest {
         ConnectionGate gate = new ConnectionGate(() -> 1);
         RowFinder finder = spy(new RowFinder(null, "mysql", "db", gate));
         doReturn(Set.of("stock:1")).when(finder).find(any(), any(), any(), any());
-        connection = QueueingConnection.wrap(new Checkout(take(), this::take), queue, finder, gate);
+        connection = QueueingConnection.wrap(new Checkout(take(), this::take), queue, finder, gate, new Backlog());
     }
 
     @AfterEach

@@ -72,7 +72,7 @@ class QueueingConnectionTest {
         when(queue.reserve(any(), any(), anyLong(), anyBoolean())).thenReturn(true);
         when(queue.isCalledBySeata()).thenReturn(true);
         doReturn(ROW).when(finder).find(any(), any(), any(), any());
-        connection = QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate);
+        connection = QueueingConnection.wrap(new Checkout(pooled, () -> pooled), queue, finder, gate, new Backlog());
     }
 
     @AfterEach
