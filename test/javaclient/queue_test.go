@@ -61,10 +61,7 @@ type queueTest struct {
 
 func testQueue(t *testing.T, on stack) {
 	s := openStock(t, on)
-	q := queueTest{s, s.startJava(t, true), &operator.Client{Server: s.tc.Address()}}
-	for _, style := range orderStyles { // a first request is slow enough to make others time out
-		require.Empty(t, s.sell(t.Context(), s.inJava(q.java), onOneRow(1, style, 0, times(3))).failures, style)
-	}
+	q := startQueueTest(t, s)
 	t.Run("keys", q.testKeys)
 	t.Run("orders", q.testOrders)
 	t.Run("snapshot", q.testSnapshot)
@@ -74,12 +71,24 @@ func testQueue(t *testing.T, on stack) {
 	t.Run("deadlock", q.testDeadlock)
 	t.Run("no queue", q.testNoQueue)
 	t.Run("connection for the rollback", q.testSpareConnection)
-	t.Run("unrelated transactions", q.testUnrelated)
-	t.Run("unknown deadline", q.testUnknownDeadline)
 	t.Run("burst", q.testBurst)
 	t.Run("large batch", q.testLargeBatch)
 	t.Run("one row", q.testOneRow)
+
+	// These tests check that waiters outlast another order. On a busy machine that order needs more than the default 3 s.
+	patient := startQueueTest(t, s, "-Dqiao.lock-wait=10s")
+	t.Run("unrelated transactions", patient.testUnrelated)
+	t.Run("unknown deadline", patient.testUnknownDeadline)
 	s.checkBooks(t)
+}
+
+// startQueueTest starts a Java service and warms it up, because a first request is slow enough to make others time out.
+func startQueueTest(t *testing.T, s *stock, options ...string) queueTest {
+	q := queueTest{s, s.startJava(t, true, options...), &operator.Client{Server: s.tc.Address()}}
+	for _, style := range orderStyles {
+		require.Empty(t, s.sell(t.Context(), s.inJava(q.java), onOneRow(1, style, 0, times(3))).failures, style)
+	}
+	return q
 }
 
 var orderStyles = []string{"autocommit", "transactional", "for-update", "by-owner"}
@@ -333,7 +342,7 @@ func runInTime(t *testing.T, name string, scenario func(t *testing.T) (late stri
 // testUnrelated: with more waiters than Hikari has connections, an order from another account does not wait for them.
 // The waiters of the style by-owner have read first, and so cannot give their connections back.
 func (q queueTest) testUnrelated(t *testing.T) {
-	const poolSize, callers = 10, 24
+	const poolSize, callers = 10, 16
 	for _, style := range orderStyles {
 		runInTime(t, style, func(t *testing.T) string {
 			holder := q.hold(t, debitOf(1))

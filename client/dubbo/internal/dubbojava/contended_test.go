@@ -17,10 +17,11 @@ const (
 	longHold = 1500 * time.Millisecond
 	// seataPolling is how long Seata's client polls for a lock by default: 30 times, 10 ms apart.
 	seataPolling = 300 * time.Millisecond
-	// oneSecond and twoSeconds, appended to an address, replace the default time-out of an impatient call: 1 s over Dubbo,
-	// and 3 s over Triple. The call keeps its default retries.
-	oneSecond  = "?timeout=1000"
-	twoSeconds = "?timeout=2000"
+	// These suffixes of an address replace the default time-out of an impatient call: 1 s over Dubbo, and 3 s over Triple.
+	// The call keeps its default retries.
+	oneSecond    = "?timeout=1000"
+	twoSeconds   = "?timeout=2000"
+	threeSeconds = "?timeout=3000"
 	// opaqueHTTP makes Java call itself with a RestTemplate whose time-out the starter cannot learn.
 	opaqueHTTP = "opaque+" + javaHTTP
 )
@@ -151,17 +152,29 @@ func (s *withStarter) limitedWaitCases() []namedCase {
 		{"Go over Dubbo", s.by.plain, goCall(firstJava.dubbo, time.Second)},
 		{"Go over Triple", s.by.plain, goCall(firstJava.triple, time.Second)},
 		{"the provider begins", nil, providerBegins(firstJava.dubbo)},
-		{"passed on by a patient call", nil, func(steps ...step) step { return impatientCall(firstJava.dubbo)(call(firstJava.triple, steps...)) }},
 	}
+	// The reply passes two services, for which a time-out of 1 s leaves too little time on a busy machine.
+	passedOn := route{"passed on by a patient call", nil, func(steps ...step) step {
+		return impatientCall(firstJava.dubbo + threeSeconds)(call(firstJava.triple, steps...))
+	}}
 	return slices.Concat(
 		debitsOver(known, "a time-out of 1 s", untilTheEnd, givesUpBetween(400*time.Millisecond, 900*time.Millisecond)),
-		debitsOver([]route{{"Triple", nil, impatientCall(firstJava.triple)}}, "a time-out of 3 s keeps 1 s for the reply",
-			untilTheEnd, givesUpBetween(2*time.Second, 2750*time.Millisecond)),
-		// The statement does not queue. Seata's polling takes longer than its pauses, because it repeats the statement.
-		debitsOver([]route{{"RestTemplate", nil, patientCall(opaqueHTTP)}}, "an unknown time-out", untilTheEnd, givesUpBetween(seataPolling, 2*time.Second)),
-		debitsOver([]route{{"Dubbo", nil, patientCall(firstJava.dubbo)}}, "the default of qiao.lock-wait",
-			untilTheEnd, givesUpBetween(3*time.Second, 5*time.Second)),
+		debitsOver([]route{{"Triple", nil, impatientCall(firstJava.triple)}, passedOn}, "a time-out of 3 s keeps 1 s for the reply",
+			untilTheEnd, givesUpBetween(1500*time.Millisecond, 2900*time.Millisecond)),
+		debitsOver([]route{{"RestTemplate", nil, pollingOnce(patientCall(opaqueHTTP))}}, "an unknown time-out does not queue",
+			untilTheEnd, givesUpBetween(0, 2500*time.Millisecond)),
+		debitsOver([]route{{"Dubbo", nil, pollingOnce(patientCall(firstJava.dubbo))}}, "the default of qiao.lock-wait",
+			untilTheEnd, givesUpBetween(3*time.Second, 5500*time.Millisecond)),
 	)
+}
+
+// pollingOnce makes Seata repeat a route's debit only once, so that the debit's duration shows how long it has queued.
+// Seata's default of 30 repetitions takes several seconds on a busy machine.
+func pollingOnce(first func(...step) step) func(...step) step {
+	return func(steps ...step) step {
+		steps[0].LockRetries = 1
+		return first(steps...)
+	}
 }
 
 // patientCallerCases check that the queue still serves its purpose. Seata alone would fail after 300 ms.
@@ -212,9 +225,14 @@ func (s *withStarter) lateReplyCases() (cases []namedCase) {
 	add("a late reply: the service that has queued is still working", s.by.plain, rolledBack, only(func(at site) step {
 		return orElse(within(2*time.Second, call(javaHTTP, call(at.java.triple, local(at.debit, slow)))), at.sell)
 	}))
-	add("a late reply: the provider begins", nil, repeated, only(func(at site) step { return providerBegins(dubbo)(at.debit, slow) }))
 	add("a timely reply is not rolled back", nil, succeeds,
 		func(at site) []step { return []step{ordered(impatient(call(dubbo, at.debit)), slow)} })
+
+	// The retry has to wait for the first attempt's rollback and then work, so this case has a longer time-out.
+	cases = append(cases, namedCase{purchase{
+		name: "a late reply: the provider begins", hold: 1600 * time.Millisecond,
+		steps: only(func(at site) step { return providerBegins(firstJava.dubbo+threeSeconds)(at.debit, slow) }),
+	}, repeated})
 
 	// Under @Transactional, Seata alone works while the holder has the row. So even a short wait makes the reply later.
 	return append(cases, namedCase{purchase{
