@@ -1,7 +1,7 @@
 //go:build unix
 
 // Promise runs each release's own black-box tests, examples and samples against the working tree.
-// It is make promise; docs/packages.md describes it.
+// It is make promise; CONTRIBUTING.md describes it.
 package main
 
 import (
@@ -101,7 +101,7 @@ func run(ctx context.Context, o options) error {
 		return context.Cause(ctx)
 	}
 	if slices.ContainsFunc(releases, (*release).failed) {
-		return errors.New("results differ from what is expected: docs/packages.md says what to do")
+		return errors.New("results differ from what is expected: CONTRIBUTING.md says what to do")
 	}
 	return nil
 }

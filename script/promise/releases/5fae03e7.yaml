@@ -1,4 +1,4 @@
-# How this release's tests differ on the present code. docs/packages.md explains the keys.
+# How this release's tests differ on the present code. script/promise/expected.go explains the keys.
 differences:
   - package: client
     tests: [TestABusinessKeyBelongsToOneBegin]
