@@ -62,7 +62,7 @@ func (m *mixed) testOverlappingXABranches(t *testing.T) {
 	assert.Equal(t, map[string]int{"ann": 100, "bob": 100 - rounds}, accounts(t, m.plain))
 }
 
-// withXADrivers replaces the drivers that Spring Boot selects by those that docs/xa-reference.md advises.
+// withXADrivers replaces the drivers that Spring Boot selects by those that docs/modes-reference.md advises.
 func withXADrivers(t *testing.T, classpath string) string {
 	drivers, err := testenv.MavenClasspath([]byte(`<project>
   <modelVersion>4.0.0</modelVersion><groupId>io.qiao</groupId><artifactId>xa-drivers</artifactId><version>1</version>
