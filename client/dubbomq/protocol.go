@@ -1,6 +1,6 @@
 // Package dubbomq is a protocol for dubbo-go that sends calls through RocketMQ, for services whose networks share only
 // a broker. Importing it registers the protocol "rocketmq", whose address is that of a name server. The filters of
-// client/dubbo carry the transaction, as with any protocol. See docs/dubbo-rocketmq.md.
+// client/dubbo carry the transaction, as with any protocol. See docs/rocketmq.md.
 package dubbomq
 
 import (

@@ -1,5 +1,5 @@
 // Command qiao-relay connects services to coordinators in another network through a RocketMQ broker.
-// See docs/isolated-networks.md.
+// See docs/rocketmq.md.
 package main
 
 import (
