@@ -32,7 +32,7 @@ func TestProgramsPresentCredentials(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
-	for _, line := range strings.Split(strings.TrimSpace(fromSecurityPage(t, `(?s)\n((?:    qiao cert [^\n]*\n)+)`)), "\n") {
+	for _, line := range strings.Split(strings.TrimSpace(fromSecurityPage(t, `(?s)\n((?:qiao cert [^\n]*\n)+)`)), "\n") {
 		example, _, _ := strings.Cut(line, "#")
 		_, err := command("cert", append(strings.Fields(example)[2:], "--dir", dir)...)
 		require.NoError(t, err, line)

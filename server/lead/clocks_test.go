@@ -116,7 +116,7 @@ func withClocksApart(t *testing.T, test func(a *apart)) {
 	})
 }
 
-// What docs/cluster-reference.md says of time-outs when the lead passes to a node with another
+// What docs/store-failures.md says of time-outs when the lead passes to a node with another
 // clock.
 func TestTimeoutsWhereClocksDiffer(t *testing.T) {
 	for _, off := range []time.Duration{time.Minute, -time.Minute} {

@@ -55,7 +55,7 @@ func TestTheTablesAreEdited(t *testing.T) {
 			_, err := tx.ExecContext(t.Context(), statement)
 			require.NoError(t, err)
 		}
-		edit(s.db, "UPDATE distributed_lock SET lock_value='by hand'") // as docs/stores-reference.md has it
+		edit(s.db, "UPDATE distributed_lock SET lock_value='by hand'") // as docs/store-failures.md has it
 		edit(s.db, "UPDATE branch_table SET branch_type='AT2'")
 		decide := &storage.Batch{XID: state.XID, Revision: state.Revision, UnlockAll: true}
 		outcomes := written(s, decide, locking(200, "t:2"))
