@@ -18,7 +18,9 @@ import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 import org.springframework.core.NestedExceptionUtils;
 
-/** Sends Reserve and Release of {@code docs/extensions.md}. A row is a lock key of its own, such as {@code stock:1}. */
+/**
+ * Sends Reserve and Release of {@code protocol/EXTENSIONS.md}. A row is a lock key of its own, such as {@code stock:1}.
+ */
 final class LockQueue {
     /** The key of the head map that names the holder. */
     static final String HOLDER = "qiao-reserve";

@@ -6,7 +6,7 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.regex.Pattern;
 
-/** The value of the header {@code Qiao-Call}, as docs/extensions.md specifies it. */
+/** The value of the header {@code Qiao-Call}, as protocol/EXTENSIONS.md specifies it. */
 public final class Call {
     public static final String HEADER = "Qiao-Call";
 

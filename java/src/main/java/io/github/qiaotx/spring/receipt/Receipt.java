@@ -6,7 +6,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 
-/** The work that a scope knows of, as docs/extensions.md specifies it. All its numbers are unsigned. */
+/** The work that a scope knows of, as protocol/EXTENSIONS.md specifies it. All its numbers are unsigned. */
 public final class Receipt {
     public static final String HEADER = "Qiao-Receipt";
 
