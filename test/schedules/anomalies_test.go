@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the list of anomalies into docs/guarantees.md")
+var rewrite = flag.Bool("rewrite", false, "write the list of anomalies into docs/at-reference.md")
 
 // anomaly is a difference from plain transactions that AT cannot prevent.
 type anomaly struct {
@@ -33,15 +33,16 @@ var plainRead = &anomaly{
 }
 
 var unnamedRow = &anomaly{
-	text: "A statement that does not give a primary key or a unique value misses rows that an undecided transaction has deleted, " +
-		"or has moved out of its condition. A value that the database computes counts as not given.",
+	text: "A statement that gives neither a primary key nor a unique value misses rows that an undecided transaction has deleted " +
+		"or moved out of the statement's condition. A value that the database computes does not count as given.",
 	witness: func(s *server) *scenario {
 		return pair(s.kind("update"), s.kind("update"), byCondition, 0).at(s, autocommit, defaultLevel)
 	},
 }
 
 var otherRow = &anomaly{
-	text: "A foreign key can refuse a statement because of an undecided change of the row at its other end.",
+	text: "A foreign key can refuse a statement because of an undecided change to the related row. " +
+		"For example, you cannot add a part to a cart that an undecided transaction has deleted.",
 	witness: func(s *server) *scenario {
 		sc := scenario{setup: oneCart, mirrored: true, programs: []program{
 			statements("delete the cart", "DELETE FROM cart WHERE id = :id"),
@@ -52,8 +53,8 @@ var otherRow = &anomaly{
 }
 
 var shortLock = &anomaly{
-	text: "A row that a transaction has missed, skipped or only read with `FOR UPDATE` is free again when its local transaction ends. " +
-		"Others may then change it before the global one does.",
+	text: "A row that a transaction has missed, skipped or only read with `FOR UPDATE` is free again when the local transaction ends. " +
+		"Other transactions may then change the row before the global transaction ends.",
 	witness: func(s *server) *scenario {
 		readThenWrite := program{"lock, then write in another local transaction", func(s *session) {
 			n := s.step("SELECT n FROM product WHERE id = :id FOR UPDATE").first
@@ -64,7 +65,7 @@ var shortLock = &anomaly{
 }
 
 var lockedByRead = &anomaly{
-	text: "Under `LockReads` a plain `SELECT` locks its rows in the database too, so `SKIP LOCKED` skips them.",
+	text: "Under `LockReads`, a plain `SELECT` also locks its rows in the database, so another query's `SKIP LOCKED` skips them.",
 	explains: func(sc *scenario, _ run) bool {
 		return sc.settings.lockReads && strings.Contains(sc.programNames(), "skip locked")
 	},
@@ -74,7 +75,7 @@ var lockedByRead = &anomaly{
 }
 
 var pendingDebit = &anomaly{
-	text: "The `RETURNING` of a [counter's](counters.md) debit includes the pending debits of others.",
+	text: "The `RETURNING` of a [counter's](counters.md#counters) debit includes the pending debits of other transactions.",
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
 			return nil
@@ -86,9 +87,9 @@ var pendingDebit = &anomaly{
 }
 
 var endedWait = &anomaly{
-	text: "If the wait for a row's holder runs out or would deadlock, the statement answers from the undecided row, with a warning. " +
-		"That includes a later statement of a local transaction whose own lock in the database keeps the holder from rolling back: " +
-		"after a miss on a counter, or after it has waited there for the holder's local transaction.",
+	text: "If the wait for a row's holder times out or would deadlock, the statement answers from the undecided row, with a warning. " +
+		"The same happens to a later statement whose own database lock keeps the holder from rolling back. " +
+		"A statement has such a lock after it has missed a counter's row, or has waited in the database for the holder's local transaction.",
 	explains: func(sc *scenario, r run) bool {
 		return r.warning != "" && (sc.settings.counters || r.blocked || sc.witnessOf != nil)
 	},
@@ -103,9 +104,9 @@ var endedWait = &anomaly{
 }
 
 var lastAttempt = &anomaly{
-	text: "On PostgreSQL, a later statement of a local transaction cannot run again after an error, from a snapshot, or once it has written. " +
-		"If a query cannot tell that its answer is wrong, that stands, with a warning. " +
-		"So it is for a violated `CHECK`, a function in the condition, and a `WITH` that writes.",
+	text: "On PostgreSQL, a later statement cannot run again if it has failed, reads from a snapshot, or has already written. " +
+		"If AT cannot show with a query that the answer is wrong, the answer stands, with a warning. " +
+		"This affects a violated `CHECK`, a condition that calls a function, and a `WITH` clause that writes.",
 	explains: func(_ *scenario, r run) bool { return strings.Contains(r.warning, "cannot run again") },
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
@@ -116,9 +117,9 @@ var lastAttempt = &anomaly{
 }
 
 var unprovenWait = &anomaly{
-	text: "Seata's coordinator, older ones, and nodes that share a database or Redis do not remember rollbacks, so the statement reads its row again instead. " +
-		"That misses a rollback if another transaction changes the row in the same way at once, " +
-		"or if the statement cannot run again, as after a later statement's error or snapshot on PostgreSQL.",
+	text: "Seata's coordinator, and Qiao nodes that share a database or Redis, do not remember rollbacks. There the statement reads its row again. " +
+		"It misses a rollback if another transaction immediately changes the row in the same way. " +
+		"It also misses one if it cannot run again, like a later statement on PostgreSQL that has failed or reads from a snapshot.",
 	explains: func(sc *scenario, _ run) bool { return sc.settings.sharedStore },
 	witness: func(s *server) *scenario {
 		if s != postgreSQL {
@@ -166,7 +167,7 @@ func listed(s *server, sc *scenario, r run) *anomaly {
 }
 
 func TestDocumentListsTheAnomalies(t *testing.T) {
-	const page, begin, end = "../../docs/guarantees.md", "<!-- anomalies: generated by make docs -->\n", "<!-- end of anomalies -->\n"
+	const page, begin, end = "../../docs/at-reference.md", "<!-- anomalies: generated by make docs -->\n", "<!-- end of anomalies -->\n"
 	var list strings.Builder
 	for _, a := range anomalies {
 		list.WriteString("- " + a.text + "\n")
