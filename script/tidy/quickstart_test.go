@@ -1,0 +1,150 @@
+//go:build unix
+
+package tidy
+
+import (
+	"context"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/qiao-tx/qiao/internal/testing/testenv"
+)
+
+var (
+	anyBlock = regexp.MustCompile("(?ms)^```(\\w+)\n(.*?)^```$")
+	// programName finds the file name in "Save this program as `main.go`".
+	programName = regexp.MustCompile("`([\\w/]+\\.go)`")
+)
+
+var newcomerPages = []string{"quick-start.md", "services.md"}
+
+// TestQuickStart follows the quick start and its sequel as a reader would. It saves each program, runs each command, and
+// compares the output with the page. Only the ports differ, so that the test can run beside others.
+func TestQuickStart(t *testing.T) {
+	testenv.Integration(t)
+	testenv.UsesTree()
+	r := newReader(t)
+	for _, name := range newcomerPages {
+		page, err := os.ReadFile(filepath.Join(root, "docs", name))
+		require.NoError(t, err)
+		r.follow(string(page))
+	}
+	assert.GreaterOrEqual(t, r.compared, 5, "the pages show fewer outputs than before")
+}
+
+// reader holds the state of a reader's terminals.
+type reader struct {
+	t *testing.T
+	// dir is the current directory, and output is the output of the last command.
+	dir, output string
+	env         []string
+	ports       *strings.Replacer
+	// servers has the address of each command that the reader leaves running.
+	servers  map[string]string
+	compared int
+}
+
+func newReader(t *testing.T) *reader {
+	tree, err := filepath.Abs(root)
+	require.NoError(t, err)
+	dir := t.TempDir()
+	require.NoError(t, os.Symlink(tree, filepath.Join(dir, "qiao")))
+	coordinator, west := testenv.FreeAddress(t), testenv.FreeAddress(t)
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "QIAO_") })
+	return &reader{
+		t:       t,
+		dir:     dir,
+		env:     append(env, "GOWORK=off", "QIAO_LISTEN="+coordinator, "QIAO_SERVER="+coordinator),
+		ports:   strings.NewReplacer("127.0.0.1:8091", coordinator, "127.0.0.1:8082", west),
+		servers: map[string]string{"./qiao server --data qiao-data\n": coordinator, "go run ./west\n": west},
+	}
+}
+
+func (r *reader) follow(page string) {
+	for _, at := range anyBlock.FindAllStringSubmatchIndex(page, -1) {
+		language := page[at[2]:at[3]]
+		text := r.ports.Replace(page[at[4]:at[5]])
+		switch {
+		case language == "go":
+			names := programName.FindAllStringSubmatch(page[:at[0]], -1)
+			r.save(names[len(names)-1][1], text)
+		case language == "sh" && r.servers[text] != "":
+			r.start(text, r.servers[text])
+		case language == "sh":
+			r.run(text)
+		case language == "text":
+			r.compare(text)
+		}
+	}
+}
+
+func (r *reader) save(name, program string) {
+	file := filepath.Join(r.dir, name)
+	require.NoError(r.t, os.MkdirAll(filepath.Dir(file), 0o700))
+	require.NoError(r.t, os.WriteFile(file, []byte(program), 0o600))
+}
+
+func (r *reader) shell(script string) *exec.Cmd {
+	cmd := exec.CommandContext(r.t.Context(), "sh", "-ec", script)
+	cmd.Dir = r.dir
+	cmd.Env = r.env
+	// The process group includes the program that "go run" starts.
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
+	return cmd
+}
+
+// run runs commands to their end, and remembers the directory in which they leave the reader.
+func (r *reader) run(commands string) {
+	out, err := r.shell(commands + "pwd").CombinedOutput()
+	require.NoError(r.t, err, "%s%s", commands, out)
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	r.dir = lines[len(lines)-1]
+	r.output = string(out)
+	assert.NotRegexp(r.t, "WARN|ERROR", r.output, "a newcomer must see no warning")
+}
+
+// start runs a server until the test ends, and returns when it listens.
+func (r *reader) start(command, address string) {
+	cmd := r.shell(command)
+	cmd.Stdout = r.t.Output()
+	cmd.Stderr = cmd.Stdout
+	require.NoError(r.t, cmd.Start())
+	running, ended := context.WithCancel(context.Background())
+	go func() {
+		_ = cmd.Wait() // the test kills it
+		ended()
+	}()
+	r.t.Cleanup(func() { <-running.Done() })
+
+	for {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			require.NoError(r.t, conn.Close())
+			return
+		}
+		select {
+		case <-running.Done():
+			r.t.Fatalf("%s has ended", command)
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+// compare checks that the last output has the lines of the page, in which "…" stands for any text.
+func (r *reader) compare(want string) {
+	pattern := strings.Join(strings.Fields(regexp.QuoteMeta(want)), `\s+`)
+	require.Regexp(r.t, strings.ReplaceAll(pattern, "…", ".*"), r.output)
+	r.compared++
+}
