@@ -24,10 +24,16 @@ import (
 func newAccountCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "account",
-		Short: "Manage the accounts of people, and access tokens",
-		Long: `Once a server has an account, people have to log in: at the console, or with qiao login.
-A role includes those before it: read (see everything), operate (act on transactions),
-administer (change accounts). Passwords are asked for, or read from the input, a line each.`,
+		Short: "Manage user accounts and access tokens",
+		Long: `account manages the user accounts of a server. Once a server has an account, everyone
+must log in, either in the console or with qiao login. Each account has one role:
+
+  read        view everything
+  operate     also act on transactions
+  administer  also manage accounts
+
+The commands prompt for passwords. In a script, pass them on standard input, one on
+each line.`,
 		Example: `  sudo qiao account first ann --first-token-file /var/lib/qiao/first-account-token
   qiao login ann
   qiao account add bob --role operate`,
@@ -59,9 +65,10 @@ func newFirstAccountCommand() *cobra.Command {
 	file := ""
 	cmd := &cobra.Command{
 		Use:   "first NAME",
-		Short: "Make the first account, an administrator, on the server's machine",
-		Long: `first makes an administrator. A server without accounts leaves a token for that in the file
-first-account-token of its data directory, which only the server's user can read.`,
+		Short: "Create the first account, an administrator, on the server's machine",
+		Long: `first creates the first account, with the role administer. Run it on the server's
+machine, as the server's user. It needs the token that a server without accounts writes
+to the file first-account-token in its data directory. Only that user can read the file.`,
 		Example: `  sudo -u qiao qiao account first ann --first-token-file /var/lib/qiao/first-account-token`,
 		Args:    named("a name"),
 	}
@@ -87,7 +94,7 @@ first-account-token of its data directory, which only the server's user can read
 		return a.printResult(out, fmt.Sprintf("%s is an administrator; log in at the console, or with qiao login %s", display.Escape(args[0]), display.Escape(args[0])),
 			map[string]string{"name": args[0], "role": string(operator.Administer)})
 	})
-	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's token; default: the one that the server names")
+	cmd.Flags().StringVar(&file, "first-token-file", "", "the `file` with the server's first-account token; default: the path that the server reports")
 	return cmd
 }
 
@@ -114,11 +121,14 @@ func newLoginCommand() *cobra.Command {
 	var token operator.NewToken
 	cmd := &cobra.Command{
 		Use:   "login NAME",
-		Short: "Log in to a server with accounts, for the commands that follow",
-		Long: `login asks for the password, and keeps an access token for --server, and for the other nodes
-that it names, in this user's configuration directory. The other commands take it from there. Who logs in at the
-console with OpenID Connect makes an access token there, and gives it to the commands in
-the environment variable QIAO_TOKEN or with --token-file.`,
+		Short: "Log in to a server, and save an access token for later commands",
+		Long: `login prompts for your password, and saves an access token in your configuration
+directory. Later commands use the token for --server, and for the other nodes that
+this server names.
+
+If you log in to the console with OpenID Connect, create an access token in the console
+instead. Pass it to the commands in the environment variable QIAO_TOKEN, or with
+--token-file.`,
 		Example: `  qiao login ann
   qiao login ann --server 10.0.0.5:8091 --role read`,
 		Args: named("a name"),
@@ -151,8 +161,8 @@ the environment variable QIAO_TOKEN or with --token-file.`,
 		return a.printResult(out, fmt.Sprintf("%s has the role %s until %s; the access token is in %s", display.Escape(made.Name), made.Role, made.Ends.Local().Format(time.DateTime), path),
 			map[string]string{"name": made.Name, "role": string(made.Role), "ends": made.Ends.Format(time.RFC3339), "file": path})
 	})
-	roleFlag(cmd, &token.Role, "of the commands; default: yours")
-	cmd.Flags().IntVar(&token.Days, "days", 7, "how long the commands may go on")
+	roleFlag(cmd, &token.Role, "of the saved access token (default: your own role)")
+	cmd.Flags().IntVar(&token.Days, "days", 7, "how many days the saved access token is valid")
 	return cmd
 }
 
@@ -164,8 +174,11 @@ func newLogoutCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
 		Use:   "logout",
-		Short: "End what qiao login began",
-		Long:  `logout removes the access token that qiao login has kept for --server, here and at the server.`,
+		Short: "Log out, and revoke the saved access token",
+		Long: `logout revokes the access token that qiao login saved for --server, and deletes the
+local copy.`,
+		Example: `  qiao logout
+  qiao logout --server 10.0.0.5:8091`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
 		path, err := keptToken(a.server)
 		if err != nil {
@@ -233,14 +246,14 @@ func newAccountAddCommand() *cobra.Command {
 		}
 		return a.printResult(out, display.Escape(n.Name)+" can log in", map[string]string{"name": n.Name, "role": string(n.Role)})
 	})
-	roleFlag(cmd, &n.Role, "of the person")
+	roleFlag(cmd, &n.Role, "of the account")
 	return cmd
 }
 
 func newAccountRoleCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "role NAME ROLE", Short: "Give an account another role", Example: `  qiao account role bob read`, Args: named("a name", "a role"),
+		Use: "role NAME ROLE", Short: "Change the role of an account", Example: `  qiao account role bob read`, Args: named("a name", "a role"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.ChangeAccount(ctx, args[0], operator.AccountChange{Role: operator.Role(args[1])}); err != nil {
 			return err
@@ -253,7 +266,7 @@ func newAccountPasswordCommand() *cobra.Command {
 	var a apiFlags
 	own := false
 	cmd := &cobra.Command{
-		Use: "password NAME", Short: "Change a password, which ends the account's sessions and access tokens",
+		Use: "password NAME", Short: "Change a password, and revoke the account's sessions and access tokens",
 		Example: "  qiao account password ann --own\n  qiao account password bob", Args: named("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
@@ -278,9 +291,9 @@ func newAccountPasswordCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return a.printResult(out, display.Escape(name)+" has another password, and has to log in again", map[string]string{"name": name})
+		return a.printResult(out, display.Escape(name)+" has a new password, and must log in again", map[string]string{"name": name})
 	})
-	cmd.Flags().BoolVar(&own, "own", false, "it is yours: needs the old password, and no administrator")
+	cmd.Flags().BoolVar(&own, "own", false, "change your own password; needs the old password, but not the role administer")
 	return cmd
 }
 
@@ -298,9 +311,10 @@ func newAccountRemoveCommand() *cobra.Command {
 
 func newTokenCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "token", Short: "Manage the access tokens of commands and scripts",
-		Long: `A script gives its access token to qiao in the environment variable QIAO_TOKEN or with
---token-file, and to the HTTP API in the header Authorization: Bearer TOKEN.`,
+		Use: "token", Short: "Manage access tokens for commands and scripts",
+		Long: `token manages access tokens, with which scripts authenticate. Pass a token to qiao in
+the environment variable QIAO_TOKEN or with --token-file. Pass it to the HTTP API in
+the header "Authorization: Bearer TOKEN".`,
 		Example:                    `  qiao account token add ann --about "nightly report" --role read --days 90`,
 		SuggestionsMinimumDistance: 2,
 		Args:                       knownCommand,
@@ -314,7 +328,7 @@ func newTokenAddCommand() *cobra.Command {
 	var a apiFlags
 	var n operator.NewToken
 	cmd := &cobra.Command{
-		Use: "add NAME", Short: "Make an access token of the person, and print it",
+		Use: "add NAME", Short: "Create an access token for an account, and print it",
 		Example: `  qiao account token add ann --about "nightly report" --role read > report.token`, Args: named("a name"),
 	}
 	apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, args []string) error {
@@ -329,22 +343,22 @@ func newTokenAddCommand() *cobra.Command {
 		return a.print(out, made, func(out io.Writer) { fmt.Fprintln(out, made.Secret) })
 	})
 	cmd.Flags().StringVar(&n.About, "about", "", "the purpose of the token")
-	cmd.Flags().IntVar(&n.Days, "days", 90, "how long it is valid")
-	roleFlag(cmd, &n.Role, "of the token; default: the person's")
+	cmd.Flags().IntVar(&n.Days, "days", 90, "how many days the token is valid")
+	roleFlag(cmd, &n.Role, "of the token (default: the account's role)")
 	return cmd
 }
 
 func newTokenListCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "list", Short: "List your access tokens, or as an administrator all", Example: `  qiao account token list`,
+		Use: "list", Short: "List your access tokens (an administrator sees all tokens)", Example: `  qiao account token list`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := a.Tokens(ctx)
 		if err != nil {
 			return err
 		}
 		return a.print(out, page, func(out io.Writer) {
-			fmt.Fprintln(out, "ID\tNAME\tROLE\tENDS\tABOUT")
+			fmt.Fprintln(out, "ID\tNAME\tROLE\tEXPIRES\tABOUT")
 			for _, t := range page.Items {
 				fmt.Fprintf(out, "%s\t%s\t%s\t%s\t%s\n", display.Escape(t.ID), display.Escape(t.Name), t.Role, t.Ends.Local().Format(time.DateOnly), display.Escape(t.About))
 			}
@@ -355,11 +369,11 @@ func newTokenListCommand() *cobra.Command {
 func newTokenRemoveCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
-		Use: "remove ID", Short: "End an access token", Example: `  qiao account token remove 5d41402abc4b`, Args: named("the ID of a token"),
+		Use: "remove ID", Short: "Revoke an access token", Example: `  qiao account token remove 5d41402abc4b`, Args: named("the ID of a token"),
 	}, func(ctx context.Context, out io.Writer, args []string) error {
 		if err := a.RemoveToken(ctx, args[0]); err != nil {
 			return err
 		}
-		return a.printResult(out, "the access token has ended", map[string]string{"id": args[0]})
+		return a.printResult(out, "the access token is revoked", map[string]string{"id": args[0]})
 	})
 }

@@ -35,41 +35,77 @@ type benchAppFlags struct {
 
 func benchAppHelp() string {
 	var b strings.Builder
-	b.WriteString(`app runs orders over two databases through the SDK, in one mode after another.
-An order takes an item from the stock, pauses as a remote call would, and
-inserts a row in the other database. Failed orders are not retried.
+	b.WriteString(`app measures the throughput, latency and cost of an application that uses the SDK. It
+places orders on two databases, in one transaction mode after another, and prints a
+Markdown table. Progress goes to standard error.
 
-It prints a Markdown table: committed orders a second, their ratio to the first
-mode's, latency, the costs of an order, failures by cause, and whether the books
-balance. If they do not under a coordinator, it exits with 1.
+A basic order runs "UPDATE stock SET n = n - 1 WHERE id = ?" in one database, pauses to
+simulate a remote call, and inserts a row in the other database. Each statement has its
+own BeginTx and Commit, as with GORM. By default, 32 callers place orders at the same
+time. A declined order is rolled back on purpose after its last statement. A failed
+order got an unintended error, and is not retried.
 
-The costs include phase two. They are this process's CPU time and allocations;
-the statements, prepares and bytes that a database server receives; and that
-server's CPU time, if it runs on this Linux machine and you are root or its user.
+By default, app uses temporary SQLite files, starts its own coordinator, and applies no
+preset; add --preset 2 for the SDK's safe defaults. With --dsn, it creates databases
+(on PostgreSQL, schemas) named qiao_bench_*, works only in them, and drops them, also
+after Ctrl-C. The user in the DSN needs the privilege to create them. SQLite does not
+sync its commits to disk here, but the coordinator does.
 
-With --turns, the modes alternate, so that their ratios hold on a noisy machine.
-The database must then accept the connections of all modes at once.
+The columns of the table:
+  orders/s, ratio   committed orders per second, and the ratio to the first mode
+  p50 ms, p99 ms    latency of committed orders
+  CPU ms, allocs    this process's CPU time and heap allocations per order; omitted
+                    with --delay
+  DB CPU ms,        the database server's CPU time per order, and the ratio to the
+  DB ratio          first mode. It includes other clients, so use an idle server. It
+                    is shown only if the server runs on this Linux machine, is reached
+                    by TCP without a proxy, and you are root or the server's user
+  statements,       what the database server receives per order; omitted on SQLite,
+  prepares, bytes   and on MySQL and MariaDB with TLS or compression
+  committed,        numbers of orders, including the warm-up. The causes of failures
+  declined, failed  are listed below the table
+  books             "balance" if the sums over the tables have changed by exactly the
+                    committed orders. If not, in a mode with a coordinator, the exit
+                    code is 1
+Rates, latencies and costs exclude the warm-up. Costs include phase two, in which the
+branches commit or roll back.
 
-By default it uses temporary SQLite files and starts its own coordinator. With
---dsn it creates databases (on PostgreSQL, schemas) named qiao_bench_*, works
-only in those, and drops them. Progress goes to standard error.
+--rate 20 begins 20 orders per second, evenly spaced. Latency then includes any wait
+for a free caller.
 
-With --delay, proxies on the loopback slow down each round trip to the databases
-and the coordinator. SQLite runs in this process and is not delayed. The table
-then counts the round trips that an order waits for when it runs alone, those
-during which it holds its row, and those of the service's first order, which
-also opens connections and reads the schema. Where all orders want one row and
-some are declined, it also counts those between two commits while orders queue
-(hot commit), and those that a declined order between the two adds (hot decline).
+--turns 5 divides --duration into five turns, and the modes alternate. This keeps their
+ratios reliable on a noisy machine. The database must then accept the connections of
+all modes at once.
 
-Workloads:`)
+--delay 1ms simulates a network: local proxies add 1 ms to each round trip to the
+databases and the coordinator. SQLite runs in this process and is not delayed. The
+table then also counts round trips:
+  trips             that an order waits for when it runs alone
+  holding row       during which the order holds its row
+  first order       of the service's first order, which also opens connections and
+                    reads the schema
+  hot commit        from one commit to the next while orders queue for one row (median)
+  hot decline       that a declined order between those two commits adds
+The last two apply to workloads in which all orders update one row and some are
+declined, under XA and under AT without counters. A busy machine can raise them.
+
+Workloads (--workload). With fewer items, more orders compete for the same row:`)
 	for _, w := range appbench.Workloads() {
 		fmt.Fprintf(&b, "\n  %-14s %s", w.Name, w.About)
 	}
-	b.WriteString("\n\nModes:")
+	b.WriteString(`
+The last three are derived from the TPC-C specification, but are simplified. Their
+rates are not comparable with published TPC-C results.
+
+Modes (--mode). AT is automatic transaction mode, XA is the databases' own two-phase
+commit, and TCC is try, confirm, cancel:`)
 	for _, m := range appbench.Modes(nil) {
 		fmt.Fprintf(&b, "\n  %-14s %s", m.Name, m.About)
+		if m.Only != nil {
+			fmt.Fprintf(&b, "\n  %-14s (only for %s)", "", strings.Join(m.Only, ", "))
+		}
 	}
+	b.WriteString("\nnone and floor cannot roll back, so none of their orders is declined.")
 	return b.String()
 }
 
@@ -77,7 +113,7 @@ func newBenchAppCommand() *cobra.Command {
 	f := new(benchAppFlags)
 	cmd := &cobra.Command{
 		Use:   "app",
-		Short: "Measure an application's orders under AT, XA, TCC and without a coordinator",
+		Short: "Benchmark an application under AT, XA and TCC, and without a coordinator",
 		Long:  benchAppHelp(),
 		Example: `  qiao bench app
   qiao bench app --workload all --dsn 'bench:secret@tcp(127.0.0.1:3306)/'
@@ -100,16 +136,16 @@ func newBenchAppCommand() *cobra.Command {
 	flags.IntVar(&f.client.Preset, "preset", 0, "the `number` of the SDK's preset in the modes with a coordinator (default: no preset)")
 	flags.StringVar(&o.Server.DSN, "dsn", "", "a database `server`: user:password@tcp(host:port)/ or postgres://user:password@host:port/name")
 	flags.StringVar(&o.Server.Driver, "driver", "", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: follows from --dsn)")
-	flags.DurationVar(&o.Duration, "duration", 3*time.Second, "how long each workload is timed in each mode")
-	flags.DurationVar(&o.Warmup, "warmup", time.Second, "how long it runs before that")
+	flags.DurationVar(&o.Duration, "duration", 3*time.Second, "how long to measure each workload in each mode")
+	flags.DurationVar(&o.Warmup, "warmup", time.Second, "how long to run each workload before measuring")
 	flags.IntVar(&o.Turns, "turns", 1, "divide --duration into this many turns, which the modes take alternately")
-	flags.IntVar(&o.Rate, "rate", 0, "begin this many orders a second, evenly spaced (default: as many as the callers can)")
-	flags.DurationVar(&o.Timeout, "timeout", 10*time.Second, "how long an order may take")
+	flags.IntVar(&o.Rate, "rate", 0, "begin this many orders per second, evenly spaced (default: as fast as possible)")
+	flags.DurationVar(&o.Timeout, "timeout", 10*time.Second, "the timeout of an order")
 	flags.DurationVar(&f.delay, "delay", 0, "add this network delay to each round trip, and count the round trips")
-	flags.IntVar(&f.callers, "concurrency", 0, "callers, each with one order at a time (default: the workload's, mostly 32)")
-	flags.IntVar(&f.pool, "max-open-conns", 0, "connections to each database, 0 for no limit (default: the workload's)")
-	flags.StringSliceVar(&f.client.Addresses, "target", nil, "a running coordinator's `host:port`, or those of a cluster's nodes (default: start one)")
-	flags.StringVar(&f.client.ApplicationID, "application", "qiao-bench", "the `name` of the application that makes the load")
+	flags.IntVar(&f.callers, "concurrency", 0, "number of concurrent callers, each placing one order at a time (default: the workload's, usually 32)")
+	flags.IntVar(&f.pool, "max-open-conns", 0, "maximum connections to each database, 0 for no limit (default: the workload's)")
+	flags.StringSliceVar(&f.client.Addresses, "target", nil, "a running coordinator's `host:port`, or a comma-separated list of cluster nodes (default: start a coordinator)")
+	flags.StringVar(&f.client.ApplicationID, "application", "qiao-bench", "the application `name` that the benchmark registers with")
 	flags.StringVar(&f.token, "token-file", "", "the `file` with a token of the --application, if the server has a credentials-file")
 	tlsFlags(flags, &f.tls)
 	flags.StringVar(&f.dir, "dir", "", "the `directory` for SQLite's files and the coordinator's log (default: the temporary directory)")

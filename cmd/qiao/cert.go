@@ -29,19 +29,23 @@ func newCertCommand() *cobra.Command {
 	var f certFlags
 	cmd := &cobra.Command{
 		Use:   "cert NAME...",
-		Short: "Make a test authority, and certificates for servers and clients",
-		Long: `cert issues a certificate for each name: NAME.crt and NAME.key, for a server at the hosts
-or, with --client, for an application. Without --client the certificate can also serve an
-application, but whoever has it can pose as the server, and as a node of its cluster. The authority is ca.crt and ca.key in the same directory, and is made
-if there is none. Whoever has ca.key can issue more: keep it where only you can read
-it. For a large installation use the authority that your company has.`,
-		Example: `  # a server on this machine and on the network, and an application
+		Short: "Create a test certificate authority (CA) and TLS certificates",
+		Long: `cert issues a certificate for each NAME, in the files NAME.crt and NAME.key. By default
+it is a server certificate, valid for the names and addresses in --host.
+
+Use --client for an application. A server certificate also works for an application,
+but anyone who has it can impersonate the server, or a node of its cluster.
+
+The certificate authority (CA) is in ca.crt and ca.key in the same directory. cert
+creates it if it is missing. Anyone who has ca.key can issue certificates, so keep that
+file private. For a large installation, use your company's CA instead.`,
+		Example: `  # certificates for a server and for an application
   qiao cert server --host tc.internal --host 10.0.0.5
   qiao cert shop --client
   qiao server --tls-cert-file certs/server.crt --tls-key-file certs/server.key --tls-ca-file certs/ca.crt
   qiao tx list --tls-ca-file certs/ca.crt
 
-  # a person who opens the console of a server that demands client certificates
+  # a browser certificate, for the console of a server that requires client certificates
   qiao cert ann --browser`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -56,11 +60,11 @@ it. For a large installation use the authority that your company has.`,
 		},
 		RunE: func(cmd *cobra.Command, names []string) error { return f.run(names, cmd.OutOrStdout()) },
 	}
-	cmd.Flags().StringVar(&f.dir, "dir", "certs", "the `directory` of the files")
-	cmd.Flags().StringSliceVar(&f.hosts, "host", nil, "a name or address of the server, besides those of this machine's loopback; may be repeated")
-	cmd.Flags().BoolVar(&f.client, "client", false, "issue certificates that serve applications alone, and no server")
+	cmd.Flags().StringVar(&f.dir, "dir", "certs", "the `directory` for the certificates and keys")
+	cmd.Flags().StringSliceVar(&f.hosts, "host", nil, "a host name or IP address of the server, in addition to the loopback; may be repeated")
+	cmd.Flags().BoolVar(&f.client, "client", false, "issue client certificates, which a server cannot use")
 	cmd.Flags().BoolVar(&f.browser, "browser", false, "like --client, and also write NAME.p12 for a browser, with a password that is printed")
-	cmd.Flags().IntVar(&f.days, "days", 365, "how long the certificates last")
+	cmd.Flags().IntVar(&f.days, "days", 365, "how many days the certificates are valid")
 	cmd.Flags().BoolVar(&f.asJSON, "json", false, "print the files' names as JSON")
 	return cmd
 }

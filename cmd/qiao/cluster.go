@@ -20,9 +20,10 @@ import (
 func newClusterCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "See the nodes of a cluster, and change them while it serves",
-		Long: `cluster shows the nodes of a cluster that keeps its own log, and adds, removes and
-replaces nodes while it serves. Any node answers. docs/cluster.md explains each step.`,
+		Short: "Show, add, remove and replace the nodes of a running cluster",
+		Long: `cluster shows, adds, removes and replaces the nodes of a cluster that uses the embedded
+log (store.mode raft). The cluster keeps serving meanwhile. You can send the commands to
+any node. docs/cluster.md explains each step.`,
 		Example: `  qiao cluster status
   qiao cluster add d=10.0.0.4:8091
   qiao cluster replace c d=10.0.0.4:8091`,
@@ -39,8 +40,9 @@ func newClusterStatusCommand() *cobra.Command {
 	return apiCommand(&a, &cobra.Command{
 		Use:   "status",
 		Short: "Show the nodes, the leader, and each node's position in the log",
-		Long: `status shows the nodes of the cluster as its leader sees them. A node that is BEHIND
-by some entries of the log is nothing to worry about; one that does not answer is.`,
+		Long: `status shows the nodes of the cluster as the leader sees them. The column BEHIND counts
+the log entries that a node still lacks. A few entries are normal. A node that does not
+respond needs attention.`,
 		Example: `  qiao cluster status
   qiao cluster status --server 10.0.0.1:8091 --json`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
@@ -69,7 +71,7 @@ func (a *apiFlags) printNodes(ctx context.Context, out io.Writer) {
 
 func printMembers(out io.Writer, all []operator.Member) {
 	if len(all) == 0 {
-		fmt.Fprintln(out, "this server is no node of a cluster; docs/cluster.md says how one server becomes three")
+		fmt.Fprintln(out, "this server is not part of a cluster; docs/cluster.md explains how to turn it into one")
 		return
 	}
 	fmt.Fprintln(out, "NODE\tADDRESS\tROLE\tBEHIND\tSTATE")
@@ -89,7 +91,7 @@ func stateOf(m *operator.Member) string {
 	case !m.Answers:
 		return "does not answer"
 	case m.Role == operator.Learner:
-		return "gets the log, then its vote"
+		return "catching up; it will then become a voting member"
 	case m.Role == operator.Leaving:
 		return "has no vote; stop its server"
 	}
@@ -115,7 +117,7 @@ func changeCommand(m *membership, cmd *cobra.Command, run func(ctx context.Conte
 		}
 		return m.print(out, page, func(out io.Writer) { printMembers(out, page.Items) })
 	})
-	cmd.Flags().DurationVar(&m.wait, "wait", 10*time.Minute, "how long to wait until it is done; 0 does not wait, and the cluster goes on by itself")
+	cmd.Flags().DurationVar(&m.wait, "wait", 10*time.Minute, "how long to wait for the change; with 0, return at once and let the cluster finish it")
 	return cmd
 }
 
@@ -124,12 +126,13 @@ func newClusterAddCommand() *cobra.Command {
 	return changeCommand(&m, &cobra.Command{
 		Use:   "add NAME=HOST:PORT",
 		Short: "Add a node",
-		Long: `add has a new node take part in the cluster. Start its server with an empty data
-directory, before or after the command: its cluster.nodes has the nodes that are there,
-and itself. It gets the log first, while the others go on, and then its vote.
+		Long: `add adds a node to the cluster. Start the new node's server with an empty data
+directory, before or after this command. Its setting cluster.nodes must list the
+existing nodes and the new node. The new node first catches up with the log while the
+cluster keeps serving, and then becomes a voting member.
 
-The cluster also takes the node's new address so, if it has moved and the others do not
-find it by themselves.`,
+Also use add to announce the new address of a node that has moved, if the other nodes
+do not find it by themselves.`,
 		Example: `  # on the new machine
   qiao server --cluster-nodes a=10.0.0.1:8091,b=10.0.0.2:8091,c=10.0.0.3:8091,d=10.0.0.4:8091 --data /var/lib/qiao --insecure-listen
 
@@ -150,11 +153,11 @@ func newClusterRemoveCommand() *cobra.Command {
 	return changeCommand(&m, &cobra.Command{
 		Use:   "remove NAME",
 		Short: "Remove a node",
-		Long: `remove takes a node's vote. Keep its server running until the command is done, then stop
-it: until then it passes the requests of its clients on, so that none fails. A node that
-is gone for good is removed in the same way.
+		Long: `remove removes a node from the cluster. Keep the node's server running until the command
+has finished, and then stop it. Until then, the node forwards the requests of its
+clients, so that none fails. The command also removes a node that is permanently down.
 
-The command refuses what would leave the cluster without a majority.`,
+It refuses a removal that would leave the cluster without a majority.`,
 		Example: `  qiao cluster remove c`,
 		Args:    exactlyArguments("NAME"),
 	}, func(ctx context.Context, args []string) error { return m.remove(ctx, args[0]) })
@@ -164,11 +167,12 @@ func newClusterReplaceCommand() *cobra.Command {
 	var m membership
 	return changeCommand(&m, &cobra.Command{
 		Use:   "replace OLD NEW=HOST:PORT",
-		Short: "Put a new node in the place of another one",
-		Long: `replace adds a node, waits until that has its vote, and then removes the old one. If it is
-interrupted, run it again: it goes on where it was.
+		Short: "Replace a node with a new node",
+		Long: `replace adds the node NEW, waits until it is a voting member, and then removes the node
+OLD. If the command is interrupted, run it again to continue.
 
-A node that has only lost its disk needs no command: start it with an empty data directory.`,
+A node that has only lost its disk needs no command: start it with an empty data
+directory.`,
 		Example: `  qiao cluster replace c d=10.0.0.4:8091`,
 		Args:    exactlyArguments("OLD", "NEW=HOST:PORT"),
 	}, func(ctx context.Context, args []string) error {
@@ -187,9 +191,9 @@ func newClusterTransferCommand() *cobra.Command {
 	var m membership
 	return changeCommand(&m, &cobra.Command{
 		Use:   "transfer NAME",
-		Short: "Have another node lead",
-		Long: `transfer has a node lead the cluster, for example before work on the machine of the
-present leader. Requests wait for some milliseconds, and none fails.`,
+		Short: "Transfer leadership to another node",
+		Long: `transfer makes the node NAME the leader, for example before maintenance on the current
+leader's machine. Requests wait for a few milliseconds, and none fails.`,
 		Example: `  qiao cluster transfer b`,
 		Args:    exactlyArguments("NAME"),
 	}, func(ctx context.Context, args []string) error {
@@ -305,7 +309,7 @@ func howFar(name string, node *operator.Member, err error) string {
 	case node == nil:
 		return "node " + name + " is not listed yet"
 	case node.Role == operator.Learner && node.Answers:
-		return fmt.Sprintf("node %s gets the log: %d entries are missing", name, node.Behind)
+		return fmt.Sprintf("node %s is catching up: %d log entries are missing", name, node.Behind)
 	}
 	return fmt.Sprintf("node %s at %s: %s", name, display.Escape(node.Address), stateOf(node))
 }

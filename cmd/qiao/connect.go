@@ -46,12 +46,12 @@ type apiFlags struct {
 
 func (a *apiFlags) flags(flags *pflag.FlagSet) {
 	flags.StringVar(&a.server, "server", cmp.Or(os.Getenv(config.ServerEnv), "127.0.0.1:8091"),
-		"`host:port` of any node, or of several with commas between; "+config.ServerEnv+" sets another default")
+		"`host:port` of any node, or a comma-separated list; "+config.ServerEnv+" changes the default")
 	flags.StringVar(&a.config, "config", "",
-		"a server's configuration `file`, for the addresses and certificates that no flag or variable names")
-	flags.BoolVar(&a.asJSON, "json", false, "print the answer as JSON")
+		"read the addresses and certificates from a server's configuration `file`, unless a flag or variable sets them")
+	flags.BoolVar(&a.asJSON, "json", false, "print the result as JSON")
 	flags.StringVar(&a.tokenFile, "token-file", "", "the `file` with an access token, if the server has accounts; "+
-		"default: "+config.TokenEnv+", or what qiao login has kept")
+		"default: "+config.TokenEnv+", or the token that qiao login saved")
 	tlsFlags(flags, &a.tls)
 }
 
@@ -61,8 +61,8 @@ func tlsFlags(flags *pflag.FlagSet, files *certs.Files) {
 		value       *string
 		name, about string
 	}{
-		{&files.CA, "tls-ca-file", "connect with TLS; the `file` has the authority that issued the server's certificate"},
-		{&files.Cert, "tls-cert-file", "the `file` with a client's certificate, if the server wants one"},
+		{&files.CA, "tls-ca-file", "connect with TLS, and verify the server with the CA certificate in this `file`"},
+		{&files.Cert, "tls-cert-file", "the `file` with a client certificate, if the server requires one"},
 		{&files.Key, "tls-key-file", "the `file` with the private key of --tls-cert-file"},
 	} {
 		own, servers := config.Env("client-"+f.name), config.Env(f.name)

@@ -17,15 +17,17 @@ func newDemoCommand(self func() (string, error)) *cobra.Command {
 	var cfg play.Crowd
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Place orders over four services while processes are killed, and check the books",
-		Long: `demo starts a coordinator and the four services of samples/shop as processes
-of their own, each service with a database of its own, and places orders over
-HTTP. Each order changes all four databases in one global transaction.
-Meanwhile items run out, customers run out of money, and each service and the
-coordinator are killed with kill -9 and started again.
+		Short: "Run a sample shop, kill its processes, and check that the data is consistent",
+		Long: `demo starts a coordinator and the four services of samples/shop as separate processes.
+Each service has its own database. demo then places orders over HTTP, and each order
+changes all four databases in one global transaction.
 
-At the end it compares every answer, account and shelf. The last line is
-"consistent: yes"; or what differs, "consistent: no" and exit code 1.`,
+Meanwhile, items sell out and customers run out of money. Each service and the
+coordinator are killed with kill -9 and restarted.
+
+At the end, demo compares every response with the account balances and the stock. If
+they agree, the last line is "consistent: yes". Otherwise it prints the differences and
+"consistent: no", and exits with 1.`,
 		Example: `  qiao demo
   qiao demo --orders 20000 --concurrency 128
   qiao demo --mysql 'root:secret@tcp(127.0.0.1:3306)/'`,
@@ -44,8 +46,8 @@ At the end it compares every answer, account and shelf. The last line is
 		},
 	}
 	flags := cmd.Flags()
-	flags.IntVar(&cfg.Orders, "orders", 3000, "orders to place")
-	flags.IntVar(&cfg.Customers, "concurrency", 32, "customers who order at once")
+	flags.IntVar(&cfg.Orders, "orders", 3000, "number of orders to place")
+	flags.IntVar(&cfg.Customers, "concurrency", 32, "number of concurrent customers")
 	flags.StringVar(&cfg.MySQL, "mysql", "", "`DSN` of a MySQL or MariaDB server to make the databases on, user:password@tcp(host:port)/ (default: SQLite files)")
 	return cmd
 }

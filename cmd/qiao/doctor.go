@@ -33,17 +33,31 @@ func newDoctorCommand() *cobra.Command {
 	var d doctorFlags
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Look for problems of servers, services and databases, and say what to do",
-		Long: `doctor asks a running server, and through it the other nodes: whether they are ready,
-whether their clocks agree, which services do not answer though transactions wait for
-them, what waits for an operator, whether applications can read their open sagas, which hazards
-were reported, and which Go services have no preset. With --config it checks a server's settings and
-the disk of its data directory, and asks that server or its cluster; with --dsn, whether a service's database can take part
-in AT transactions, which of its tables AT refuses, whether another cluster of coordinators uses it,
-which of its undo records belong to transactions that the coordinator has lost, whether a crash or a fail-over can lose its commits,
-whether messages of its outbox or sagas of its log are stuck, whether sagas have left steps in doubt or unread signals,
-which of its sessions keep others waiting, and which prepared branches of XA nobody ends. It changes nothing, and fails if it finds a PROBLEM.
-A NOTE is about what may be in order.`,
+		Short: "Diagnose servers, services and databases, and suggest fixes",
+		Long: `doctor looks for problems, and suggests a fix for each. It changes nothing. It exits
+with 1 if it finds a PROBLEM. A NOTE is worth a look, but may be harmless.
+
+By default, it checks a running server and the other nodes of its cluster for:
+  - nodes that are not ready, or whose clocks disagree
+  - services that do not respond while transactions wait for them
+  - transactions that wait for an operator
+  - applications that cannot read their open sagas
+  - hazards, which are signs that a transaction may not have been atomic
+  - Go services that have no preset (the SDK's safe defaults)
+
+With --config, it also checks that file's settings and the free space in the data
+directory, and connects to the server or cluster that the file describes.
+
+With --dsn, it checks a service's database for:
+  - anything that keeps it from taking part in AT transactions
+  - tables that AT refuses
+  - use by another cluster of coordinators
+  - undo records of transactions that the coordinator has lost
+  - a risk of losing commits in a crash or failover
+  - stuck outbox messages and stuck sagas
+  - saga steps with an unknown outcome, and unread signals
+  - sessions that block other sessions
+  - prepared XA branches that no transaction will finish`,
 		Example: `  qiao doctor
   qiao doctor --config /etc/qiao/qiao.yaml
   qiao doctor --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'`,
@@ -51,10 +65,10 @@ A NOTE is about what may be in order.`,
 		RunE: d.run,
 	}
 	d.flags(cmd.Flags())
-	cmd.Flags().StringVar(&d.driver, "driver", "", "of --dsn: "+driverUsage)
-	cmd.Flags().StringVar(&d.dsn, "dsn", "", "a service's `database`, as the service names it")
+	cmd.Flags().StringVar(&d.driver, "driver", "", "the driver for --dsn: "+driverUsage)
+	cmd.Flags().StringVar(&d.dsn, "dsn", "", "check this `database`; give the DSN that the service uses")
 	cmd.Flags().StringVar(&d.trustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
-	cmd.Flags().StringSliceVar(&d.ignoreHazards, "ignore-hazards", nil, "the `kinds` of hazard that are only a NOTE, separated by commas, or all")
+	cmd.Flags().StringSliceVar(&d.ignoreHazards, "ignore-hazards", nil, "report these `kinds` of hazard as a NOTE, not a PROBLEM: a comma-separated list, or all")
 	return cmd
 }
 

@@ -30,12 +30,17 @@ func newExplainCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain --dsn DATABASE SQL [ARGUMENT...]",
 		Short: "Show how AT would run a statement: its plan, locks and round trips",
-		Long: `explain plans one statement as AT does in a global transaction, without running it.
-It reads the database's catalogue, changes nothing, and needs no coordinator. Connect
-as the service does, since privileges matter. It exits with 1 if AT would refuse the
-statement. Its notes name refusals that depend on the rows, as far as the schema shows them.
-If a counter would let the statement share a hot row, it names the counter, and says
-when that is safe. Give the real arguments: an amount's sign decides the direction.`,
+		Long: `explain shows how AT (automatic transaction) mode would run one SQL statement in a
+global transaction. It does not run the statement: it only reads the database's schema,
+and needs no coordinator. Connect as the service's database user, because the plan
+depends on that user's privileges.
+
+explain exits with 1 if AT would refuse the statement. Some refusals depend on the
+rows; the notes in the output name them, as far as the schema shows them.
+
+If declaring a column as a counter would let transactions share a hot row, explain
+names the column and says when that is safe. Pass realistic arguments, because the sign
+of an amount decides whether the counter goes up or down.`,
 		Example: `  qiao explain --dsn 'app:secret@tcp(127.0.0.1:3306)/shop' 'UPDATE stock SET n = n - ? WHERE id = ?' 2 4711
   qiao explain --dsn 'postgres://app:secret@127.0.0.1/shop' --json 'DELETE FROM orders WHERE id = $1'
   qiao explain --dsn shop.db "INSERT INTO paid VALUES (1, 20)"`,
@@ -72,7 +77,7 @@ when that is safe. Give the real arguments: an amount's sign decides the directi
 	flags.StringVar(&cfg.DSN, "dsn", "", "the `database`: user:password@tcp(host:port)/name, postgres://user:password@host:port/name, or a file")
 	flags.StringVar(&cfg.Driver, "driver", "", "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: follows from --dsn)")
 	flags.StringVar(&cfg.Counters, "counters", "", "the `columns` in the service's Config.Counters, such as stock.n")
-	flags.StringVar(&target, "target", "", "with --counters: ask the coordinator at `host:port` whether it shares locks")
+	flags.StringVar(&target, "target", "", "with --counters: ask the coordinator at `host:port` whether it supports shared locks")
 	flags.StringVar(&cfg.TrustedTriggers, "trusted-triggers", "", "the `names` in the service's Config.TrustedTriggers, separated by commas")
 	flags.BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd

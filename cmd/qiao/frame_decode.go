@@ -26,14 +26,16 @@ func newFrameDecodeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "decode",
 		Short: "Print frames as JSON, one object on each line",
-		Long: `decode reads frames from standard input: as hex, one or more on each line, with or
-without blanks; or a capture (pcap or pcapng, of Ethernet, loopback or "any"), in
-which it finds the connections that speak Seata's protocol. It prints one JSON
-object for each frame. For a frame that cannot be decoded the object has the error,
-and the offset of the wrong byte from the start of the line or of the connection's
-direction.
+		Long: `decode reads frames of Seata's protocol from standard input, and prints one JSON object
+for each frame. The input is one of:
 
-The exit code is 1 when any frame could not be read.`,
+  - hex, with one or more frames on each line; spaces are allowed
+  - a packet capture (pcap or pcapng, of Ethernet, loopback or "any"), in which decode
+    finds the connections that use Seata's protocol
+
+If a frame cannot be decoded, its object has the error and the offset of the invalid
+byte, and the exit code is 1. The offset counts from the start of the line or, in a
+capture, from the start of that direction of the connection.`,
 		Example: `  echo 'dada0100000010001003010000000001' | qiao frame decode
   qiao frame decode < capture.pcap | jq 'select(.type == "GlobalCommit")'
   tcpdump -i any -U -w - tcp port 8091 | qiao frame decode`,

@@ -16,14 +16,15 @@ func newFrameEncodeCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "encode",
 		Short: "Turn JSON objects into frames, in hex",
-		Long: `encode is the inverse of decode: it reads JSON objects from standard input, one on
-each line, and prints each as a frame in hex. Omitted members are zero, except version
-and codec, which are 1, and message_type, which follows from type. Values of
-enumerations are names or numbers. Members that tell where decode found a frame are
-ignored.
+		Long: `encode is the inverse of decode. It reads JSON objects from standard input, one on each
+line, and prints each as a frame in hex.
 
-The exit code is 1 when any object cannot be encoded; standard error names the object
-and the reason.`,
+Omitted fields are zero, except that version and codec default to 1, and message_type
+is derived from type. Give an enumeration value by name or by number. The fields that
+say where decode found a frame are ignored.
+
+If an object cannot be encoded, standard error names the object and the reason, and
+the exit code is 1.`,
 		Example: `  echo '{"type":"GlobalBegin","request_id":1,"body":{"timeoutMs":60000,"name":"trial"}}' | qiao frame encode
   qiao frame decode < frames.txt | sed 's/"name":"trial"/"name":"test"/' | qiao frame encode`,
 		Args: noArguments,

@@ -51,7 +51,7 @@ An interrupt stops the proxy and closes the connections.`,
 		},
 	}
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print JSON objects, one on each line, as decode does")
-	cmd.Flags().BoolVar(&insecure, "insecure-listen", false, "allow a LISTEN address that others can reach")
+	cmd.Flags().BoolVar(&insecure, "insecure-listen", false, "allow a LISTEN address that other machines can reach")
 	return cmd
 }
 

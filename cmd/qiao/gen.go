@@ -24,10 +24,11 @@ type genFlags struct {
 
 func newGenCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "gen",
-		Short: "Generate Go code",
-		Args:  knownCommand,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:     "gen",
+		Short:   "Generate Go code for TCC actions",
+		Example: `  qiao gen tcc stock.go`,
+		Args:    knownCommand,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newGenTCCCommand())
 	return cmd
@@ -37,10 +38,10 @@ func newGenTCCCommand() *cobra.Command {
 	var f genFlags
 	cmd := &cobra.Command{
 		Use:   "tcc [FILE]",
-		Short: "Turn an annotated Go interface into TCC actions and calls with a compensation",
-		Long: `gen tcc reads a Go file and writes another beside it, which registers the methods
-of its interfaces that are annotated, and calls them as branches of global
-transactions. Without FILE it reads $GOFILE, as go generate sets it.
+		Short: "Generate TCC actions and compensated calls from an annotated Go interface",
+		Long: `gen tcc generates code for the annotated methods of the interfaces in a Go file. The
+generated file registers the methods, and calls them as branches of global
+transactions. Without FILE, it reads $GOFILE, which go generate sets. For example:
 
   type Stock interface {
   	// Reserve sets pieces aside.
@@ -54,10 +55,16 @@ transactions. Without FILE it reads $GOFILE, as go generate sets it.
   	CancelOrder(ctx context.Context, order Order) error
   }
 
-gives RegisterStock(ctx, client.RM(), stock), which returns a StockActions with the
-methods Reserve and Order. Keys of an annotation: name, confirm and cancel or
-compensate; timeout, attempts, wait and give-up-after for phase two; try-timeout or
-call-timeout for phase one. Methods that take tx *sql.Tx behind ctx are fenced.`,
+This generates RegisterStock(ctx, client.RM(), stock), which returns a StockActions with the
+methods Reserve and Order. An annotation takes these keys:
+
+  name                                    the name of the action
+  confirm, cancel                         the methods that finish a TCC action
+  compensate                              the method that undoes a compensated call
+  try-timeout, call-timeout               the timeout of phase one (the annotated method)
+  timeout, attempts, wait, give-up-after  the timeout and retries of phase two
+
+Methods that take tx *sql.Tx after ctx are fenced: each phase runs at most once.`,
 		Example: `  //go:generate go run github.com/qiao-tx/qiao/cmd/qiao gen tcc
   qiao gen tcc stock.go              # writes stock_tcc.go
   qiao gen tcc --check stock.go      # fails when stock_tcc.go is stale`,
@@ -79,10 +86,10 @@ call-timeout for phase one. Methods that take tx *sql.Tx behind ctx are fenced.`
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.only, "type", "", "only the `interface` of this name")
-	flags.StringVar(&f.out, "out", "", "the `file` to write; default FILE with _tcc.go for .go; - is standard output")
-	flags.BoolVar(&f.check, "check", false, "write nothing, and fail when the file is not what would be written")
-	flags.BoolVar(&f.asJSON, "json", false, "print the result, or what is wrong with the source, as one JSON object")
+	flags.StringVar(&f.only, "type", "", "generate code only for this `interface`")
+	flags.StringVar(&f.out, "out", "", "the `file` to write, or - for standard output (default: stock_tcc.go for stock.go)")
+	flags.BoolVar(&f.check, "check", false, "write nothing, and fail if the generated file is out of date")
+	flags.BoolVar(&f.asJSON, "json", false, "print the result, or the errors in the source, as one JSON object")
 	return cmd
 }
 

@@ -59,7 +59,7 @@ func TestAnOperatorEndsWhatHangs(t *testing.T) {
 			h.brokenCancel()
 			h.locked()
 			require.Contains(t, h.run("lock", "list"), "no locked row matches")
-			require.Contains(t, h.run("top", "--once"), "no transaction hangs")
+			require.Contains(t, h.run("top", "--once"), "no transaction is stuck")
 			require.Contains(t, h.run("doctor"), "none waits")
 		})
 	}
@@ -307,6 +307,6 @@ func (h *hanging) brokenCancel() {
 	end()
 	resolve := fmt.Sprintf("qiao tx resolve %s %d --reason '…'\n      Make sure", d.XID, d.Parts[0].ID)
 	require.Eventually(h, func() bool { return strings.Contains(h.run("tx", "show", d.XID), resolve) }, serverPatience, 50*time.Millisecond)
-	require.Contains(h, h.run("tx", "show", d.XID), "They get no order until you trigger one")
+	require.Contains(h, h.run("tx", "show", d.XID), "They get no commit or rollback request until you trigger one")
 	require.Contains(h, h.run("tx", "resolve", d.XID, fmt.Sprint(d.Parts[0].ID), "--reason", "cancelled by telephone"), "Rollbacked")
 }

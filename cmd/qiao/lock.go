@@ -14,7 +14,7 @@ import (
 func newLockCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:                        "lock",
-		Short:                      "See which rows global transactions have locked",
+		Short:                      "Show the rows that global transactions have locked",
 		Example:                    `  qiao lock list --table stock --key 7`,
 		SuggestionsMinimumDistance: 2,
 		Args:                       knownCommand,
@@ -29,9 +29,9 @@ func newLockListCommand() *cobra.Command {
 	var f operator.LockFilter
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List locked rows, who holds them, and how many wait",
-		Long: `list shows the rows that open global transactions have locked. qiao tx show tells
-about a holder.`,
+		Short: "List locked rows, with their holders and the number of waiters",
+		Long: `list shows the rows that open global transactions have locked. To inspect the
+transaction that holds a lock, run qiao tx show XID.`,
 		Example: `  qiao lock list --table stock --key 7
   qiao lock list --xid 10.0.0.5:8091:612345678901 --json`,
 	}
@@ -39,7 +39,7 @@ about a holder.`,
 	flags.StringVar(&f.Table, "table", "", "only rows of this `table`")
 	flags.StringVar(&f.Key, "key", "", "only the row with this primary `key`")
 	flags.StringVar(&f.Resource, "resource", "", "only rows of this `resource`, as qiao tx show names it")
-	flags.StringVar(&f.XID, "xid", "", "only those of this transaction")
+	flags.StringVar(&f.XID, "xid", "", "only rows that this transaction has locked")
 	return listCommand(&a, cmd, &f.Limit, &f.Cursor,
 		func(ctx context.Context) (operator.Page[operator.Lock], error) { return a.Locks(ctx, f) }, printLocks)
 }

@@ -65,9 +65,16 @@ func newRootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "qiao",
 		Short: "One global transaction across Go, Java and any database",
-		Long: `qiao runs and inspects a transaction coordinator that speaks Apache Seata's protocol.
+		Long: `Qiao makes changes in several services and databases commit or roll back together,
+as one global transaction. This program runs the coordinator, which is the server that
+tracks those transactions, and has the tools to develop and operate with it. The
+coordinator speaks Apache Seata's protocol.
 
-Exit codes: 0 done, 1 failed, 2 the command line is wrong.`,
+Exit codes: 0 success, 1 failure, 2 invalid command line.`,
+		Example: `  qiao demo                 # watch global transactions survive crashes
+  qiao new service order    # create a sample service
+  qiao server               # run a coordinator on 127.0.0.1:8091
+  qiao tx list              # list its open transactions`,
 		Version:       build.Read().Version,
 		SilenceErrors: true,
 		SilenceUsage:  true,
@@ -79,45 +86,44 @@ Exit codes: 0 done, 1 failed, 2 the command line is wrong.`,
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
 		return usageError{fmt.Errorf("%w (see %q)", err, cmd.CommandPath()+" --help")}
 	})
-	root.AddCommand(
-		newServerCommand(),
-		newClusterCommand(),
-		newTransactionCommand(),
-		newLockCommand(),
-		newTopCommand(),
-		newDoctorCommand(),
-		newExplainCommand(),
-		newMCPCommand(),
-		newAccountCommand(),
-		newLoginCommand(),
-		newLogoutCommand(),
-		newStoreCommand(),
-		newDemoCommand(os.Executable),
-		newBenchCommand(),
-		newUndoTableCommand(),
-		newCertCommand(),
-		newVersionCommand(),
-		newNewCommand(),
-		newMigrateCommand(),
-		newFenceTableCommand(),
-		newOutboxTableCommand(), newInboxTableCommand(),
-		newGenCommand(),
-		newFrameCommand(),
-		newSagaCommand(),
-		newBenchResponderCommand(),
-		newChildCommand(),
-		newShopCommand(),
-	)
+	addGroup(root, "Try Qiao",
+		newDemoCommand(os.Executable), newBenchCommand())
+	addGroup(root, "Develop a service",
+		newNewCommand(), newExplainCommand(), newGenCommand(), newSagaCommand(), newMigrateCommand())
+	addGroup(root, "Prepare a service's database",
+		newUndoTableCommand(), newFenceTableCommand(), newOutboxTableCommand(), newInboxTableCommand())
+	addGroup(root, "Run a coordinator",
+		newServerCommand(), newClusterCommand(), newStoreCommand())
+	addGroup(root, "Inspect and repair transactions",
+		newTransactionCommand(), newLockCommand(), newTopCommand(), newDoctorCommand(), newMCPCommand(), newFrameCommand())
+	addGroup(root, "Control access",
+		newAccountCommand(), newLoginCommand(), newLogoutCommand(), newCertCommand())
+	const other = "Other commands"
+	addGroup(root, other, newVersionCommand())
+	root.SetCompletionCommandGroupID(other)
+	root.AddCommand(newBenchResponderCommand(), newChildCommand(), newShopCommand()) // hidden
 	widenDurations(root)
 	root.SetHelpCommand(newHelpCommand())
+	root.SetHelpCommandGroupID(other)
 	return root
+}
+
+// addGroup adds commands to root, whose help lists them under the title. The title is also the group's ID.
+func addGroup(root *cobra.Command, title string, commands ...*cobra.Command) {
+	root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, cmd := range commands {
+		cmd.GroupID = title
+		root.AddCommand(cmd)
+	}
 }
 
 // newHelpCommand is cobra's, except that it refuses what is no command.
 func newHelpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [command]",
-		Short: "Show the help of a command",
+		Short: "Show the help of a command, with all its flags",
+		Example: `  qiao help tx list
+  qiao help server`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
 			if err != nil {
@@ -126,6 +132,8 @@ func newHelpCommand() *cobra.Command {
 			if len(rest) > 0 {
 				return knownCommand(about, rest)
 			}
+			about.InitDefaultHelpFlag() // cobra adds these two only to the command that it runs
+			about.InitDefaultVersionFlag()
 			return about.Help()
 		},
 	}

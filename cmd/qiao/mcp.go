@@ -20,12 +20,14 @@ func newMCPCommand() *cobra.Command {
 	var actions bool
 	cmd := &cobra.Command{
 		Use:   "mcp",
-		Short: "Let an assistant ask a server what hangs, and why",
-		Long: `mcp offers the questions of the other commands (tx, lock, top) to an assistant, by the
-Model Context Protocol over standard input and output. The assistant starts it.
+		Short: "Let an AI assistant inspect transactions (Model Context Protocol)",
+		Long: `mcp is a Model Context Protocol server on standard input and output. It lets an AI
+assistant read the same information as qiao tx, qiao lock and qiao top. The assistant
+starts this command itself.
 
-It can change nothing, unless you allow it: with --allow-actions it can retry, stop, resume and
-roll back transactions, and resolve branches, as qiao tx can, with a reason that is recorded.`,
+By default it is read-only. With --allow-actions, the assistant can also retry, stop,
+resume and roll back transactions, and resolve branches. Each action needs a reason,
+which goes into the audit record.`,
 		Example: `  # in the configuration of the assistant
   {"mcpServers": {"qiao": {"command": "qiao", "args": ["mcp", "--server", "10.0.0.5:8091"]}}}`,
 		Args: noArguments,

@@ -22,19 +22,22 @@ func newMigrateCommand() *cobra.Command {
 	var f migrateFlags
 	cmd := &cobra.Command{
 		Use:   "migrate [DIR]",
-		Short: "Rewrite a program that uses seata-go",
-		Long: `migrate replaces the calls of seata-go that have a counterpart in Qiao's SDK, in all Go
-modules in and below DIR (default: the working directory): the client's start, WithGlobalTx,
-sql.Open with seata-go's drivers, TCC proxies, the filters for gin and gRPC, log lines and
-imports. seatago.yml stays, since the new client reads it. The client gets preset 2, without the
-safeguards that are likely to refuse work that seata-go accepted.
+		Short: "Migrate a Go program from seata-go to Qiao's SDK",
+		Long: `migrate replaces calls to seata-go with their equivalents in Qiao's SDK, in all Go
+modules in and below DIR (default: the working directory). It rewrites the client's
+initialization, WithGlobalTx, sql.Open with seata-go's drivers, TCC proxies, the filters
+for gin and gRPC, log calls and imports. It keeps seatago.yml, which the new client
+reads. The client gets preset 2 (the SDK's safe defaults), except for the safeguards
+that are likely to refuse work that seata-go accepted.
 
-It prints the change as a diff and writes nothing, unless --write is given. On standard error it
-lists what is left to do by hand, with file and line, and the commands that complete the change.
-The program need not compile, and nothing is downloaded. Generated files and vendor
-directories stay as they are.`,
-		Example: `  qiao migrate                       # shows the change of the modules here
-  qiao migrate --write ./services    # makes it
+By default, migrate only prints a diff. Add --write to change the files. On standard
+error, it lists the changes that you must make by hand, with file and line, and the
+commands that complete the migration.
+
+The program does not need to compile, and nothing is downloaded. Generated files and
+vendor directories are not changed.`,
+		Example: `  qiao migrate                       # show the diff for the modules in this directory
+  qiao migrate --write ./services    # apply the changes
   qiao migrate --json | jq .left`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
@@ -47,8 +50,8 @@ directories stay as they are.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVarP(&f.write, "write", "w", false, "write the files, all of them or none")
-	flags.BoolVar(&f.dirty, "dirty", false, "write although git has no commit with the files as they are")
+	flags.BoolVarP(&f.write, "write", "w", false, "change the files (all of them, or none if there is an error)")
+	flags.BoolVar(&f.dirty, "dirty", false, "write even if the files are not committed to git")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as one JSON object")
 	return cmd
 }

@@ -22,10 +22,11 @@ import (
 
 func newNewCommand() *cobra.Command {
 	cmd := &cobra.Command{
-		Use:   "new",
-		Short: "Write the beginning of a service",
-		Args:  knownCommand,
-		RunE:  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		Use:     "new",
+		Short:   "Create a new service from a template",
+		Example: `  qiao new service order`,
+		Args:    knownCommand,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.AddCommand(newNewServiceCommand())
 	return cmd
@@ -42,10 +43,11 @@ func newNewServiceCommand() *cobra.Command {
 	var f newServiceFlags
 	cmd := &cobra.Command{
 		Use:   "service NAME",
-		Short: "Write a service that takes part in global transactions",
-		Long: `service writes a Go module with a service, its database on SQLite, and a test that
-runs a transaction over two of them and a coordinator in one process. Nothing but Go
-is needed to try it. go mod tidy then fetches what the module needs.`,
+		Short: "Create a service that takes part in global transactions",
+		Long: `service creates a Go module with a sample service and its SQLite database. The module's
+test runs a global transaction across two instances of the service, with a coordinator
+in the same process, so you need only Go to try it. The command then runs go mod tidy
+to fetch the dependencies.`,
 		Example: `  qiao new service order --rpc grpc --mode at
   qiao new service order --rpc http --mode tcc --module github.com/acme/order --dir ./services/order
   cd order && go test ./...`,
@@ -64,7 +66,7 @@ is needed to try it. go mod tidy then fetches what the module needs.`,
 	flags.StringVar(&f.options.RPC, "rpc", "http", "how services call each other: "+strings.Join(starter.RPCs(), ", "))
 	flags.StringVar(&f.options.Mode, "mode", "at", "how the database takes part: "+strings.Join(starter.Modes(), ", "))
 	flags.StringVar(&f.options.Module, "module", "", "the Go module's `path` (default example.com/NAME)")
-	flags.StringVar(&f.options.Dir, "dir", "", "the `directory` to write; it must be empty or not there (default ./NAME)")
+	flags.StringVar(&f.options.Dir, "dir", "", "the `directory` to create the module in; it must be empty or missing (default ./NAME)")
 	flags.StringVar(&f.options.Replace, "replace", "", "use Qiao's source in this `directory` instead of the released version (default: that of the checkout, for a program built there)")
 	flags.BoolVar(&f.noTidy, "no-tidy", false, "do not run go mod tidy")
 	flags.BoolVar(&f.asJSON, "json", false, "print the result as one JSON object")

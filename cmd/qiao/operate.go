@@ -81,8 +81,8 @@ func hasCode(err error, code string) bool {
 func listCommand[T any](a *apiFlags, cmd *cobra.Command, limit *int, cursor *string,
 	ask func(context.Context) (operator.Page[T], error), show func(io.Writer, operator.Page[T]),
 ) *cobra.Command {
-	cmd.Flags().IntVar(limit, "limit", 50, "at most so many")
-	cmd.Flags().StringVar(cursor, "cursor", "", "continue where an earlier list ended")
+	cmd.Flags().IntVar(limit, "limit", 50, "maximum number of results")
+	cmd.Flags().StringVar(cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := collect(*limit, *cursor, cmd.ErrOrStderr(), func(most int, from string) (operator.Page[T], error) {
 			*limit, *cursor = most, from

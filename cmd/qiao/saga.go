@@ -92,11 +92,11 @@ func newSagaValidateCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "validate FILE...",
-		Short: "Report every mistake in state machines, with its JSON path",
-		Long: `validate reads state machines and reports every mistake: invalid JSON, states
-that do not exist, endless loops, expressions that cannot be parsed. Each
-line names the file, the line, the column and the JSON path. A warning is for a likely
-mistake, such as an unused key or ^ in a script.`,
+		Short: "Check state machines, and report each error with its JSON path",
+		Long: `validate checks state machines, and reports every error: invalid JSON, references to
+missing states, endless loops, and invalid expressions. Each report has the file, line,
+column and JSON path. A warning marks a likely mistake, such as an unused key or ^ in
+a script.`,
 		Example: `  qiao saga validate order.json payment.json
   qiao saga validate --json *.json | jq 'select(.valid | not)'`,
 		Args: sagaFiles,

@@ -66,7 +66,7 @@ func TestALongTimeoutIsShown(t *testing.T) {
 	server := startServerProcess(t, t.TempDir())
 	out, err := command("tx", "show", beginSaga(t, server, "seata", aYear+12*time.Hour), "--server", server.address)
 	require.NoError(t, err)
-	require.Regexp(t, `time-out +in 365d`, out)
+	require.Regexp(t, `timeout +in 365d`, out)
 
 	answer, err := http.Get("http://" + server.address + "/api/v1/console/globalSession/query?pageNum=1&pageSize=10")
 	require.NoError(t, err)

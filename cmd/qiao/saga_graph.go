@@ -49,10 +49,15 @@ func newSagaGraphCommand() *cobra.Command {
 	var db sagaDatabase
 	cmd := &cobra.Command{
 		Use:   "graph [FILE]",
-		Short: "Draw a state machine as SVG, and how far an instance has come",
-		Long: `graph writes a picture of a state machine. With --instance and a database it draws
-the machine of that instance as the log has it, each state in the colour of its
-status: green SU, red FA, orange UN, blue RU, grey SK.`,
+		Short: "Draw a state machine, or the progress of one saga, as SVG",
+		Long: `graph draws a state machine as SVG. With --instance and --dsn, it draws one saga from
+the saga log, and colours each state by its status:
+
+  green   SU  succeeded
+  red     FA  failed
+  orange  UN  outcome unknown
+  blue    RU  running
+  grey    SK  skipped`,
 		Example: `  qiao saga graph order.json -o order.svg
   qiao saga graph --instance 127.0.0.1:8091:42 --driver sqlite --dsn saga.db -o 42.svg`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -128,11 +133,11 @@ func newSagaTablesCommand() *cobra.Command {
 	var print, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "tables",
-		Short: "Create the tables that the log of sagas needs",
-		Long: `tables creates the missing tables of the log: Seata's three, and two
-of our own. Existing tables stay as they are.`,
+		Short: "Create the tables of the saga log",
+		Long: `tables creates the tables of the saga log in a service's database: Seata's three tables,
+and two that Qiao adds. Existing tables are not changed.`,
 		Example: `  qiao saga tables --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'
-  qiao saga tables --driver pgx --print     # the statements, for a migration tool`,
+  qiao saga tables --driver pgx --print     # print the SQL, for a migration tool`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkDatabase(db.driver, db.dsn); err != nil {

@@ -57,7 +57,7 @@ A saga is in one of these states:
   running      it has not ended; it may be waiting, or undoing its steps
   succeeded    it has succeeded, and was not undone afterwards
   undone       it has failed or was cancelled, and has left nothing behind
-  halted       it has stopped half-way; Forward or Compensate continues it
+  halted       it has stopped halfway; Forward or Compensate continues it
   undo-failed  a compensation has failed, so the saga is half undone
 
 The note "retrying" means that the service's engines retry a failed compensation;

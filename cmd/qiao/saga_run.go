@@ -37,16 +37,16 @@ func newSagaRunCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run FILE...",
 		Short: "Run a state machine with stub services, or real ones over HTTP",
-		Long: `run runs the first machine, or the one that --machine names; the other files may hold
-machines that it calls. A service answers with its first input, as --stub says, or
-with an error, as --fail says. With --service it is called over HTTP.
+		Long: `run executes the state machine in the first file, or the machine that --machine names.
+The other files may hold machines that it calls. By default, each service is a stub
+that returns its first input. These flags change a service's behaviour:
 
   --stub service.method=JSON          the result
   --fail service.method=Class         an error of that class, at every call
   --fail service.method=Class*2       at the first two calls
   --service name=URL                  POST URL/method with the input as JSON
 
-Each run of a state is a line: its status, name, service, time, and what came out.
+run prints a line for each executed state: its status, name, service, time and output.
 The exit code is 0 if the saga succeeded (status SU, nothing undone).`,
 		Example: `  qiao saga run order.json --params '{"count": 2}'
   qiao saga run order.json --fail balance.reduce=NoMoney --svg order.svg
@@ -61,9 +61,9 @@ The exit code is 0 if the saga succeeded (status SU, nothing undone).`,
 	flags.StringArrayVar(&f.stubs, "stub", nil, "what a service answers: `service.method=JSON`; may be repeated")
 	flags.StringArrayVar(&f.fails, "fail", nil, "which service fails: `service.method=Class[*times]`; may be repeated")
 	flags.StringArrayVar(&f.services, "service", nil, "a service to call over HTTP: `name=URL`; may be repeated")
-	flags.StringVar(&f.svg, "svg", "", "draw how far it came into this `file`")
-	flags.StringVar(&f.log, "log", "", "keep the log in this SQLite `file`; default is to forget it")
-	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "how long one call of a service may take")
+	flags.StringVar(&f.svg, "svg", "", "draw the saga's progress into this SVG `file`")
+	flags.StringVar(&f.log, "log", "", "keep the saga log in this SQLite `file` (default: discard it)")
+	flags.DurationVar(&f.timeout, "timeout", 5*time.Minute, "the timeout of each service call")
 	flags.BoolVar(&f.asJSON, "json", false, "print the saga as one JSON object")
 	return cmd
 }

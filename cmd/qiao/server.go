@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"os"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -18,33 +20,35 @@ func newServerCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "server",
 		Short: "Run a transaction coordinator",
-		Long: `Run a transaction coordinator (TC).
+		Long: `server runs a transaction coordinator (TC in Seata's terms).
 
-One port serves Seata's protocol, over TCP and over gRPC, and HTTP (/health,
-/version, /metrics). By default all state is in the data directory; a server that is
-started on it again continues where the last one stopped, however that one ended.
+One port serves Seata's protocol (over TCP and gRPC), the web console, and HTTP
+endpoints such as /health, /version and /metrics. By default, all state is in the data
+directory. A server that restarts on that directory continues where it stopped, even
+after a crash.
 
-Each setting is a flag, a key of a YAML file (--config) and an environment
-variable. Flags override the environment, and the environment overrides the file.
-Seata's own keys work for the settings that both have; see docs/configuration.md.
+You can give each setting as a flag, as an environment variable, or in a YAML file
+(--config): for example --log-level, QIAO_LOG_LEVEL or log.level. Flags override the
+environment, and the environment overrides the file. Seata's own keys also work for
+the settings that both servers have; see docs/configuration.md.
 
-SIGTERM or an interrupt stops the server when the requests under way are done; a
-second one stops it at once. No acknowledged step is lost in either case.`,
+On SIGTERM or Ctrl-C, the server finishes the requests in progress and then stops. A
+second signal stops it at once. In both cases, every acknowledged change is kept.`,
 		Example: `  # for services on this machine
   qiao server --data /var/lib/qiao
 
-  # for services on other machines, which have certificates of one authority (qiao cert)
+  # for services on other machines, with mutual TLS (qiao cert creates certificates)
   qiao server --data /var/lib/qiao --listen 0.0.0.0:8091 --advertise tc.internal \
     --tls-cert-file server.crt --tls-key-file server.key --tls-ca-file ca.crt --tls-client-certificates
 
-  # the same without TLS, on a network that is trusted
+  # the same without TLS, on a trusted network
   qiao server --data /var/lib/qiao --listen 0.0.0.0:8091 --insecure-listen --advertise tc.internal
 
-  # listed in etcd, where services of Go and Java find it (docs/discovery.md)
+  # register in etcd, where Go and Java services discover the server (docs/discovery.md)
   qiao server --data /var/lib/qiao --listen 0.0.0.0:8091 --insecure-listen \
     --registry-type etcd3 --registry-etcd3-server-addr http://etcd.internal:2379
 
-  # the effective settings, and the source of each
+  # print the effective settings and the source of each
   qiao server --config /etc/qiao.yaml --print-config`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -71,7 +75,29 @@ second one stops it at once. No acknowledged step is lost in either case.`,
 	}
 	addSettings(cmd.Flags(), &file)
 	cmd.Flags().BoolVar(&printConfig, "print-config", false, "print the effective settings and the source of each, as a YAML file, and exit")
+	cmd.SetHelpFunc(serverHelp)
 	return cmd
+}
+
+// commonServerFlags are the flags that "qiao server --help" shows.
+var commonServerFlags = []string{
+	"listen", "insecure-listen", "tls-cert-file", "tls-key-file", "advertise",
+	"data", "cluster-nodes", "store-mode", "config", "print-config",
+}
+
+// serverHelp shows only the common flags for "qiao server --help", and all flags for "qiao help server".
+func serverHelp(cmd *cobra.Command, args []string) {
+	standardHelp := cmd.Root().HelpFunc()
+	if !cmd.Flags().Changed("help") {
+		standardHelp(cmd, args)
+		return
+	}
+	cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Hidden = !slices.Contains(commonServerFlags, f.Name) })
+	standardHelp(cmd, args)
+	fmt.Fprint(cmd.OutOrStdout(), `
+These are the common flags. Run "qiao help server" to see all flags, including those
+for TLS, stores, registries, accounts, limits and timeouts.
+`)
 }
 
 // addSettings adds a flag for each setting of a server, and one for the file.

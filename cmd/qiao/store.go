@@ -21,9 +21,11 @@ import (
 func newStoreCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "store",
-		Short: "Back up, restore, check and move what a coordinator has stored",
-		Long: `store works with what coordinators have stored. docs/upgrading.md is about backups,
-and docs/stores.md, "Moving what is live", about other stores.`,
+		Short: "Back up, restore, verify and move a coordinator's data",
+		Long: `store backs up, restores, verifies and moves a coordinator's data.
+
+For backups, see docs/upgrading.md. To move to another store, see
+docs/stores.md, "Moving what is live".`,
 		Example: `  qiao store backup /backup/qiao-monday
   qiao store restore /backup/qiao-monday /var/lib/qiao
   qiao store verify /var/lib/qiao
@@ -44,24 +46,29 @@ func newStoreCopyCommand() *cobra.Command {
 	var dryRun, asJSON bool
 	cmd := &cobra.Command{
 		Use:   "copy",
-		Short: "Copy all live transactions from one store to another",
-		Long: `copy copies one store into another, of any kind: the transactions with their
-branches, row locks, due times and numbers of attempts; the outcomes of finished
-ones, for as long as they are kept; the clusters of transaction groups; accounts,
-tokens and the audit record; and the latest id. Then it compares both stores. Until
-it has done that, no server starts on the destination.
+		Short: "Copy a coordinator's data from one store to another",
+		Long: `copy copies a coordinator's data from one store into another, which may be of a
+different kind. It copies:
+
+  - unfinished transactions, with their branches, global locks and retry state
+  - the outcomes of finished transactions, as long as they are retained
+  - the mapping of transaction groups to clusters
+  - accounts, access tokens and the audit record
+  - the latest ID
+
+It then compares both stores. No server starts on the destination until that is done.
 
 Stop all servers of both stores first. The destination must have no transactions.
-To resume an interrupted copy, run the same command again. The source is not changed;
-do not start a server on it once one has run on the destination. If a database or Redis does
-not answer, copy says so and waits for it, for up to 10 minutes.
+The source is not changed, but do not start a server on it once a server has run on
+the destination. To resume an interrupted copy, run the same command again. If a
+database or Redis does not respond, copy reports that and waits for up to 10 minutes.
 
-To copy from or to a cluster, run the command on one of its nodes, with that node's
-configuration file, and qiao store lend on the others.
+To copy from or to a cluster, run this command on one node, with that node's
+configuration file, and run qiao store lend on the other nodes.
 
-Name a store by the configuration file of its server, or
+Give each store as the configuration file of its server, or in one of these forms:
 ` + storeFormsHelp(),
-		Example: `  # what would be copied
+		Example: `  # show what would be copied
   qiao store copy --from dir:/var/lib/qiao --dry-run
 
   # from the embedded log into a database, with the configuration of the new server
@@ -71,10 +78,10 @@ Name a store by the configuration file of its server, or
   qiao store copy --from jdbc:mysql://old:3306/seata --from-user seata --from-password-file old.txt \
     --to jdbc:postgresql://new:5432/seata --to-user seata --to-password-file new.txt
 
-  # from a server alone into a cluster of three, whose other nodes run qiao store lend
+  # from a single server into a cluster of three, whose other nodes run qiao store lend
   qiao store copy --from dir:/var/lib/qiao.old --to /etc/qiao/cluster.yaml
 
-  # into a Redis; one behind sentinels, or a cluster, is named by a configuration file
+  # into a standalone Redis; for Sentinel or Redis Cluster, give a configuration file
   qiao store copy --from dir:/var/lib/qiao --to redis://redis:6379/0`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -89,8 +96,8 @@ Name a store by the configuration file of its server, or
 			return m.copyFrom(cmd.Context(), &from)
 		},
 	}
-	from.flags(cmd.Flags(), "from", "the store to read")
-	to.flags(cmd.Flags(), "to", "the store to fill")
+	from.flags(cmd.Flags(), "from", "the source store")
+	to.flags(cmd.Flags(), "to", "the destination store")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only report what would be copied; the destination is not opened")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd

@@ -27,13 +27,17 @@ func newStoreBackupCommand() *cobra.Command {
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the store of a running server, or a data directory, into one file",
-		Long: `backup writes all that a server has stored into one file with a checksum: the open
-transactions with their branches and row locks, the outcomes of finished ones, and
-what operators did. The server goes on meanwhile. Any node of a cluster can be asked.
-With --data the directory of a stopped server is backed up instead, and not changed.
+		Long: `backup writes all of a server's data into one file with a checksum: the open
+transactions with their branches and global locks, the outcomes of finished
+transactions, and the audit record. The server keeps serving meanwhile. In a cluster,
+you can back up from any node. If the server has no accounts, run backup on the
+server's own machine.
 
-Without accounts, a server answers only on its own machine. One that keeps its
-transactions in a database or in Redis is backed up with the tools of that one.`,
+With --data, backup reads the data directory of a stopped server instead, and does not
+change it.
+
+If the server stores its transactions in a database or in Redis, use the backup tools
+of that database or of Redis.`,
 		Example: `  qiao store backup /backup/qiao-$(date +%F)
   qiao store backup --data /var/lib/qiao /backup/qiao-before-the-move`,
 		Annotations: map[string]string{lowPriority: "a server may run on the same machine"},
@@ -159,18 +163,21 @@ func newStoreRestoreCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "restore FILE DIR",
-		Short: "Make a data directory of a backup",
-		Long: `restore makes the data directory of a server of a backup. The directory must be empty
-or absent. After an interruption it has no store, and restore can be repeated.
+		Short: "Restore a backup into a data directory",
+		Long: `restore creates a server's data directory from a backup. The directory must be empty or
+missing. If restore is interrupted, the directory has no store, and you can run the
+command again.
 
-Nobody knows what happened to the transactions of the backup after it was taken. So
-all that were not finished wait for an operator, with their row locks:
-qiao tx list --stuck shows them, and docs/upgrading.md what to do. Ids that were given
-since the backup are not used again. Accounts, passwords and access tokens are those of
-the backup: remove again what was removed since.
+A backup cannot show what happened to its transactions after it was taken. Therefore
+all unfinished transactions keep their global locks and wait for an operator.
+qiao tx list --stuck lists them, and docs/upgrading.md says what to do.
 
-To restore a cluster, stop all nodes, start one on the restored directory, and then the
-others on empty ones. To move into a database, see qiao store copy.`,
+IDs that were issued after the backup are not reused. Accounts, passwords and access
+tokens return to their state in the backup, so repeat any removals made since then.
+
+To restore a cluster, stop all nodes. Start one node on the restored directory, and then
+the other nodes on empty directories. To move the data into a database, see
+qiao store copy.`,
 		Example: `  qiao store restore /backup/qiao-monday /var/lib/qiao
   qiao server --data /var/lib/qiao
   qiao tx list --stuck`,

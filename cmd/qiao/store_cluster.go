@@ -146,15 +146,14 @@ func newStoreLendCommand() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "lend",
-		Short: "Take part in the copy of a cluster's store that runs on another node",
-		Long: `lend stands in for the server of a node while qiao store copy runs on another node of
-the cluster. Only a majority of the nodes has the complete state: the log of one node
-may lack the last steps, or have steps that were never acknowledged. So the copy needs
-the others, which vote and store what is written. Transactions do not change meanwhile.
+		Short: "Serve this node's log while another node runs qiao store copy",
+		Long: `lend takes the place of this node's server while qiao store copy runs on another node of
+the cluster. The copy needs a majority of the nodes, because one node's log may lack the
+latest changes, or have changes that were never acknowledged. The nodes that run lend
+vote, and store the data that the copy writes. Transactions do not change meanwhile.
 
-Stop the server of this node, and run lend in its place with the same flags,
-environment and configuration file. lend ends when the copy reports that it is done,
-or on an interrupt.`,
+Stop this node's server, and run lend with the same flags, environment and configuration
+file. lend exits when the copy has finished, or on Ctrl-C.`,
 		Example: `  # on two of the nodes
   qiao store lend --config /etc/qiao.yaml
 

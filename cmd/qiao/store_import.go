@@ -20,32 +20,34 @@ func newStoreImportCommand() *cobra.Command {
 	var o javafile.Options
 	cmd := &cobra.Command{
 		Use:   "import",
-		Short: "Take over the live transactions of a Java coordinator's file store",
-		Long: `import reads the file store of a Java coordinator (store.mode=file, Seata 1.5 to 2.x)
-and writes its live transactions into one of our stores, as copy does. A server that is
-started on that store continues them: decided transactions are due at once, and open
-ones keep their row locks and time-outs. Start it under the address of the Java
-coordinator, which is in the XIDs and which the clients know.
+		Short: "Import the unfinished transactions from a Java coordinator's file store",
+		Long: `import reads the file store of a Java coordinator (store.mode=file, Seata 1.5 to 2.x),
+and writes its unfinished transactions into a Qiao store. Give that store as for
+qiao store copy. A server that starts on the store continues the transactions. It
+commits or rolls back decided transactions at once, and undecided transactions keep
+their global locks and timeouts. Start the server at the Java coordinator's address,
+because the XIDs contain that address and the clients know it.
 
-Stop the Java coordinator first: its later changes would not be in the copy, and two
-coordinators would finish the same transactions. Its files are only read.
+Stop the Java coordinator first. Otherwise its later changes would be missing, and two
+coordinators would finish the same transactions. import does not change Java's files.
 
-The transaction groups of Seata from 2.2 on are imported too, from vgroup_mapping.json
-where Java puts it, or from the file that --java-groups names. The file does not name the
-cluster that serves them. It is assumed to be the new server's:
-registry.namingserver.namespace and .cluster of the configuration file that --to names,
-else public and default.
+For Seata 2.2 and later, import also copies the transaction groups, from
+vgroup_mapping.json in Java's default location or from the file in --java-groups. That
+file does not name a cluster, so the groups are mapped to the new server's cluster. This
+is registry.namingserver.namespace and registry.namingserver.cluster if --to is a
+configuration file, and otherwise the namespace "public" and the cluster "default".
 
-A killed coordinator may leave an incomplete record, at the end of a file or, if it was
-started again, before later ones; it is reported with its offset, and left out. A damaged
-record is refused; with --skip-damaged the import goes on with the next whole one.
+A coordinator that was killed may leave an incomplete record, at the end of a file or,
+after a restart, in the middle. import reports the record's offset and skips it. A
+damaged record stops the import; with --skip-damaged, it continues at the next intact
+record.
 
-Before 2.0, Java does not record the commit of a transaction with AT branches until the
-branches are done, and would itself roll such a transaction back after a restart. Let an
-old coordinator idle for some seconds before you stop it; then the transactions that its
-files have as open are open. If it was killed, --park-doubtful leaves open transactions
-with AT branches to an operator.`,
-		Example: `  # what is live
+Seata before 2.0 records the commit of a transaction with AT branches only after the
+branches have finished, so a committed transaction can look undecided. Seata itself
+would roll it back after a restart. To avoid that, let the old coordinator idle for a
+few seconds before you stop it. If it was killed, add --park-doubtful: undecided
+transactions with AT branches then wait for an operator.`,
+		Example: `  # show what would be imported
   qiao store import --from-java-file sessionStore/ --dry-run
 
   qiao store import --from-java-file sessionStore/ --to dir:/var/lib/qiao
@@ -75,10 +77,10 @@ with AT branches to an operator.`,
 		},
 	}
 	cmd.Flags().StringVar(&dir, "from-java-file", "", "directory of the Java coordinator's file store")
-	cmd.Flags().StringVar(&o.Groups, "java-groups", "", "file of its transaction groups, if it is not where Java puts it")
-	to.flags(cmd.Flags(), "to", "the store to fill")
-	cmd.Flags().BoolVar(&o.ParkDoubtful, "park-doubtful", false, "leave open transactions that may have been committed to an operator (files of Seata before 2.0)")
-	cmd.Flags().BoolVar(&o.SkipDamaged, "skip-damaged", false, "leave damaged records out, and report each")
+	cmd.Flags().StringVar(&o.Groups, "java-groups", "", "file with the Java coordinator's transaction groups, if it is not in the default location")
+	to.flags(cmd.Flags(), "to", "the destination store")
+	cmd.Flags().BoolVar(&o.ParkDoubtful, "park-doubtful", false, "let an operator decide the open transactions that may have committed (Seata before 2.0)")
+	cmd.Flags().BoolVar(&o.SkipDamaged, "skip-damaged", false, "skip damaged records, and report each one")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "only report what would be imported; the destination is not opened")
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as one JSON object")
 	return cmd

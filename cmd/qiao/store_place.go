@@ -49,7 +49,7 @@ var storeForms = []storeForm{
 	{"jdbc:mysql:", "jdbc:mysql://host:3306/seata", "MySQL", onDatabaseOf("mysql")},
 	{"jdbc:mariadb:", "jdbc:mariadb://host:3306/seata", "MariaDB", onDatabaseOf("mariadb")},
 	{"jdbc:postgresql:", "jdbc:postgresql://host:5432/seata", "PostgreSQL", onDatabaseOf("postgresql")},
-	{"redis:", "redis://host:6379/0", "a Redis alone, and its database", onRedisAt},
+	{"redis:", "redis://host:6379/0", "a standalone Redis, and its database number", onRedisAt},
 }
 
 // onRedisAt reads redis://host:port/database. Sentinels and clusters have a

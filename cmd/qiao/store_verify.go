@@ -22,13 +22,15 @@ func newStoreVerifyCommand() *cobra.Command {
 	var asJSON bool
 	cmd := &cobra.Command{
 		Use:   "verify DIR|FILE",
-		Short: "Check a data directory of a stopped server, or a backup, and report what it holds",
-		Long: `verify reads all of a data directory that no server has open, as a server does at its
-start, and changes nothing. It tells what the directory holds, or what is damaged,
-what is lost with that, and what to do. It needs as much memory as the server.
-A backup is checked in the same way.
+		Short: "Check a backup, or the data directory of a stopped server, for damage",
+		Long: `verify reads a whole backup or data directory, as a server does when it starts, and
+changes nothing. No server may have the directory open. verify needs as much memory as
+the server.
 
-Exit codes: 0 whole, 1 damaged or not readable, 2 the command line is wrong.`,
+If the data is intact, verify prints a summary of it. Otherwise it reports the damage,
+the data that is lost, and how to recover.
+
+Exit codes: 0 intact, 1 damaged or unreadable, 2 invalid command line.`,
 		Example: `  qiao store verify /var/lib/qiao
   qiao store verify /backup/qiao-monday --json`,
 		Args: exactlyArguments("DIR"),
@@ -154,7 +156,7 @@ func (r *verifiedReport) write(out io.Writer) error {
 	if r.Damage != nil {
 		fmt.Fprintf(&b, "%s is damaged\n  %s\nwhat can be read:\n", r.Path, strings.ReplaceAll(r.Damage.text(), "\n", "\n  "))
 	} else {
-		fmt.Fprintf(&b, "%s is whole\n", r.Path)
+		fmt.Fprintf(&b, "%s is intact\n", r.Path)
 	}
 	fmt.Fprintf(&b, "  format        %s\n", r.Format)
 	if r.Node != "" {

@@ -25,10 +25,10 @@ func newTopCommand() *cobra.Command {
 	var once bool
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "top",
-		Short: "A live view of the server in the terminal",
-		Long: `top shows rates, open transactions, services that do not answer, the most contended
-rows and the transactions that hang, and renews them until you press Ctrl-C. With --json,
-or if its output is no terminal, it prints one view after the other.`,
+		Short: "Show a live view of the server in the terminal",
+		Long: `top shows transaction rates, open transactions, services that do not respond, the most
+contended rows and stuck transactions. It refreshes the view until you press Ctrl-C.
+With --json, or if its output is not a terminal, it prints one view after another.`,
 		Example: `  qiao top
   qiao top --once
   qiao top --json --every 10s >> qiao.jsonl`,
@@ -42,8 +42,8 @@ or if its output is no terminal, it prints one view after the other.`,
 		}
 		return v.run(ctx)
 	})
-	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "the time between two views")
-	cmd.Flags().BoolVar(&once, "once", false, "print one view and end")
+	cmd.Flags().DurationVar(&every, "every", 2*time.Second, "the refresh interval")
+	cmd.Flags().BoolVar(&once, "once", false, "print one view and exit")
 	return cmd
 }
 
@@ -180,14 +180,14 @@ func (v *view) text(out io.Writer, s *snapshot) {
 		}
 	}
 	for _, away := range o.Away {
-		fmt.Fprintf(out, "\nservice away\t%s\t%d waiting for %s: %s\n", display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
+		fmt.Fprintf(out, "\nservice unavailable\t%s\t%d waiting for %s: %s\n", display.Since(away.Since), away.Transactions, display.Escape(away.Resource), display.Escape(away.Reason))
 	}
 	fmt.Fprintln(out)
 	printHotRows(out, o.HotRows)
 	if len(s.Stuck) > 0 {
 		printTransactions(out, operator.Page[operator.Transaction]{Items: s.Stuck})
 	} else {
-		fmt.Fprintln(out, "no transaction hangs")
+		fmt.Fprintln(out, "no transaction is stuck")
 	}
 	v.last = *o
 }
@@ -256,6 +256,6 @@ func (v *view) rates(out io.Writer, o *operator.Overview) {
 		rate(o.TimedOut, v.last.TimedOut), rate(o.Conflicts, v.last.Conflicts))
 	median, ok := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.5)
 	if slow, _ := operator.Quantile(v.last.BeginTimes, o.BeginTimes, 0.99); ok {
-		fmt.Fprintf(out, "time to begin\t%s\tin the median, %s in one of a hundred\n", median, slow)
+		fmt.Fprintf(out, "begin latency\t%s\tp50; %s p99\n", median, slow)
 	}
 }

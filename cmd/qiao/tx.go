@@ -19,13 +19,18 @@ import (
 func newTransactionCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tx",
-		Short: "See open and finished transactions, and end those that hang",
-		Long: `tx asks a running server for its open global transactions, and acts on them. Any
-node of a cluster answers. docs/operating.md explains what to do when one hangs.
+		Short: "Inspect transactions, and repair stuck transactions",
+		Long: `tx inspects and repairs the global transactions of a running server. In a cluster, you
+can use any node. docs/operating.md explains what to do when a transaction is stuck.
 
-Actions need the role operate (see qiao login); a server without accounts takes them
-only from its own machine. They need a reason, and are recorded: see qiao tx audit.`,
-		Example: `  qiao tx list --stuck          # what waits for a service or for you, keeps others waiting, or takes long
+A transaction is decided once the coordinator has recorded that it will commit or roll
+back. In phase two, the coordinator then tells each branch (one service's part of the
+transaction) to do so, and retries if that fails.
+
+Commands that change a transaction need the role operate (see qiao login). A server
+without accounts accepts them only from its own machine. Each such command needs a
+--reason, and is recorded; see qiao tx audit.`,
+		Example: `  qiao tx list --stuck          # transactions that need attention
   qiao tx show 10.0.0.5:8091:612345678901
   qiao tx retry 10.0.0.5:8091:612345678901 --reason 'the row is corrected'`,
 		SuggestionsMinimumDistance: 2,
@@ -46,9 +51,11 @@ func newListCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List the open global transactions",
-		Long: `list shows the open global transactions, those of each server with the oldest first.
-The conditions apply together. A search by key, name or outcome is followed by the
-finished transactions that match; --json has them under "finished".`,
+		Long: `list shows the open global transactions, oldest first for each server. A transaction
+must match all the filters that you give.
+
+If you search by key, name or outcome, list also shows the finished transactions that
+match. With --json, they are under "finished".`,
 		Example: `  qiao tx list --stuck
   qiao tx list --key order-4711
   qiao tx list --search placeOrder
@@ -56,8 +63,8 @@ finished transactions that match; --json has them under "finished".`,
   qiao tx list --status RollbackFailed,CommitFailed --json`,
 	}
 	cmd.Flags().AddFlagSet(filterFlags(&f))
-	cmd.Flags().IntVar(&f.Limit, "limit", 50, "at most so many")
-	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue where an earlier list ended")
+	cmd.Flags().IntVar(&f.Limit, "limit", 50, "maximum number of results")
+	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
 		return a.listTransactions(ctx, f, out, cmd.ErrOrStderr())
 	})
@@ -66,19 +73,19 @@ finished transactions that match; --json has them under "finished".`,
 // filterFlags returns the flags that select open transactions.
 func filterFlags(f *operator.Filter) *pflag.FlagSet {
 	flags := pflag.NewFlagSet("filter", pflag.ContinueOnError)
-	flags.BoolVar(&f.Stuck, "stuck", false, "only those that wait for a service or for an operator, keep others waiting, or have used up half of their time without a decision")
-	flags.StringSliceVar(&f.Statuses, "status", nil, "only those with one of these `statuses`, such as Begin or RollbackRetrying")
-	flags.DurationVar(&f.OlderThan, "older-than", 0, "only those that were begun at least so long ago")
-	flags.StringVar(&f.Application, "application", "", "only those begun by this `application`")
-	flags.StringVar(&f.Group, "group", "", "only those of this transaction `group`")
-	flags.StringVar(&f.Name, "name", "", "only those with this `name`")
-	flags.StringVar(&f.Key, "key", "", "only those with this business `key`")
-	flags.StringVar(&f.Search, "search", "", "only those with this `text` at the end of their business key or in their name, such as a Java method")
-	flags.StringVar(&f.Resource, "resource", "", "only those with a branch at this `resource`")
-	flags.StringVar(&f.XID, "xid", "", "only those whose XID begins with this `text`")
-	flags.StringVar(&f.Problem, "problem", "", "only stuck ones with this `problem`: an ID from qiao tx problems, or a kind such as rows-changed")
-	flags.StringVar(&f.Service, "service", "", "only stuck ones whose problem is at this `application`")
-	flags.StringVar(&f.Table, "table", "", "only those whose rollback stopped at changed rows of this `table`")
+	flags.BoolVar(&f.Stuck, "stuck", false, "only transactions that wait for a service or an operator, block other transactions, or are undecided after half of their timeout")
+	flags.StringSliceVar(&f.Statuses, "status", nil, "only transactions with one of these `statuses`, such as Begin or RollbackRetrying")
+	flags.DurationVar(&f.OlderThan, "older-than", 0, "only transactions that are at least this old")
+	flags.StringVar(&f.Application, "application", "", "only transactions begun by this `application`")
+	flags.StringVar(&f.Group, "group", "", "only transactions of this transaction `group`")
+	flags.StringVar(&f.Name, "name", "", "only transactions with this `name`")
+	flags.StringVar(&f.Key, "key", "", "only transactions with this business `key`")
+	flags.StringVar(&f.Search, "search", "", "only transactions with this `text` at the end of their business key or in their name, such as a Java method")
+	flags.StringVar(&f.Resource, "resource", "", "only transactions with a branch at this `resource`")
+	flags.StringVar(&f.XID, "xid", "", "only transactions whose XID begins with this `text`")
+	flags.StringVar(&f.Problem, "problem", "", "only stuck transactions with this `problem`: an ID from qiao tx problems, or a kind such as rows-changed")
+	flags.StringVar(&f.Service, "service", "", "only stuck transactions whose problem is at this `application`")
+	flags.StringVar(&f.Table, "table", "", "only transactions whose rollback stopped at changed rows of this `table`")
 	return flags
 }
 
@@ -86,11 +93,14 @@ func newShowCommand() *cobra.Command {
 	var a apiFlags
 	return apiCommand(&a, &cobra.Command{
 		Use:   "show XID|KEY",
-		Short: "Show one transaction: its branches, locks, errors, who waits, and what you can do",
-		Long: `show tells everything about one open transaction: which service does not answer
-and why, which rows are locked, who waits for them, what operators did, and the
-commands that would end it. Of a finished one it shows the outcome, the cause of a
-rollback, the services and the times. Name it by its XID or by its business key.`,
+		Short: "Show a transaction's branches, locks, errors and available actions",
+		Long: `show prints the details of one transaction. Give its XID (the transaction's ID) or its
+business key, such as an order number.
+
+For an open transaction, it shows which service does not respond and why, the locked
+rows and who waits for them, past actions of operators, and the commands that would end
+the transaction. For a finished transaction, it shows the outcome, the cause of a
+rollback, the services and the times.`,
 		Example: `  qiao tx show 10.0.0.5:8091:612345678901
   qiao tx show order-4711`,
 		Args: exactlyArguments("XID"),
@@ -164,10 +174,10 @@ func newAuditCommand() *cobra.Command {
 	var cursor string
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "audit [XID | KEY]",
-		Short: "Show what people did to transactions, accounts and credentials",
-		Long: `audit lists what people did to transactions, accounts, access tokens and the
-credentials of applications, the latest first: all, or what was done to one transaction,
-which may have ended.`,
+		Short: "Show the audit record of actions on transactions, accounts and credentials",
+		Long: `audit lists the actions that users took on transactions, accounts, access tokens and
+application credentials, newest first. With an XID or a business key, it lists only the
+actions on that transaction, which may already have finished.`,
 		Example: `  qiao tx audit
   qiao tx audit 10.0.0.5:8091:612345678901 --json`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -183,7 +193,7 @@ which may have ended.`,
 		}
 		return a.print(out, page, func(out io.Writer) { printAudit(out, page) })
 	})
-	cmd.Flags().StringVar(&cursor, "cursor", "", "continue where an earlier list ended")
+	cmd.Flags().StringVar(&cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return cmd
 }
 
@@ -204,23 +214,31 @@ type transactionAction struct {
 }
 
 var transactionActions = []transactionAction{
-	{operator.Retry, "Try phase two of a decided transaction again now", `retry sends the outstanding orders of a decided transaction again at once, also if the
-coordinator had given up: for example after you have corrected a row that somebody else
-had changed, or restarted a service.`},
-	{operator.Rollback, "Roll back a transaction that is not decided yet", `rollback ends a transaction that still waits for its application's decision, as its
-time-out would. Nobody can commit by hand: some of its branches might be missing.
-A saga that waits to go on after a failed step is undone.`},
-	{operator.Stop, "Stop the retries of a decided transaction", `stop ends the retries of phase two until you resume them. The transaction keeps its
-locks. Stop before any work by hand: qiao tx show describes that work as soon as no
-call is in flight.`},
-	{operator.Resume, "Continue the retries that were stopped", `resume undoes stop.`},
-	{operator.Resolve, "Record that you have corrected a branch by hand", `resolve ends one branch, or the failing step of a saga, whose work you have done by hand.
-The transaction then goes on. So that the service does not do the same work as well:
+	{operator.Retry, "Retry a transaction's commit or rollback now", `retry resends the outstanding commit or rollback requests of a decided transaction now,
+even if the coordinator had given up. Use it after you have removed the cause of the
+failure, for example by correcting a row or restarting a service.`},
+	{operator.Rollback, "Roll back a transaction that has not been decided yet", `rollback rolls back a transaction that its application has not yet committed or rolled
+back, as a timeout would. It also undoes a saga that waits to continue after a failed
+step.
 
-  1. qiao tx stop, unless the transaction already waits for you.
-  2. qiao tx show, until it offers resolve, with the call's input and idempotency key.
-  3. Do that work.
-  4. qiao tx resolve. A step of a saga in code needs --result, such as '{"id":"ch_17"}'.`},
+There is no command to commit, because some of the transaction's branches might still
+be missing.`},
+	{operator.Stop, "Stop retrying a transaction's commit or rollback", `stop pauses the retries of phase two (the commit or rollback of the branches) until you
+run qiao tx resume. The transaction keeps its locks.
+
+Run stop before you repair anything by hand. As soon as no call is in flight,
+qiao tx show describes the work that you need to do.`},
+	{operator.Resume, "Resume the retries that were stopped", `resume restarts the retries that qiao tx stop has paused.`},
+	{operator.Resolve, "Mark a branch as finished after you have repaired it by hand", `resolve tells the coordinator that you have done the work of one branch, or of a saga's
+failing step, by hand. The transaction then continues. Follow these steps, so that the
+service does not do the same work again:
+
+  1. Run qiao tx stop, unless the transaction already waits for an operator.
+  2. Run qiao tx show until it offers resolve. It shows the call's input and
+     idempotency key.
+  3. Do the work by hand.
+  4. Run qiao tx resolve. For a step of a saga in code, add --result, such as
+     '{"id":"ch_17"}'.`},
 }
 
 func (t transactionAction) command() *cobra.Command {
@@ -255,11 +273,11 @@ func (t transactionAction) command() *cobra.Command {
 		}
 		return a.act(ctx, out, args[0], action, wait)
 	})
-	cmd.Flags().StringVar(&reason, "reason", "", "why, for the audit record")
+	cmd.Flags().StringVar(&reason, "reason", "", "the reason for the action, for the audit record")
 	if t.kind == operator.Resolve {
-		cmd.Flags().StringVar(&result, "result", "", "what the step of a saga in code returns, as `JSON`")
+		cmd.Flags().StringVar(&result, "result", "", "the result of the resolved step of a saga in code, as `JSON`")
 	}
-	cmd.Flags().DurationVar(&wait, "wait", 10*time.Second, "how long to follow what becomes of it; 0 does not wait")
+	cmd.Flags().DurationVar(&wait, "wait", 10*time.Second, "how long to wait for the result; 0 does not wait")
 	bulk.addTo(cmd, &a)
 	return cmd
 }

@@ -23,16 +23,16 @@ func printAdvice(out io.Writer, d *operator.Details) {
 	}
 	fmt.Fprint(out, "\nWhat you can do:\n")
 	if d.Phase != operator.Open && slices.ContainsFunc(d.Parts, func(b operator.Branch) bool { return !b.Connected }) {
-		then := "They get their orders within a second. If a service is already running, `qiao doctor` tells whether " +
+		then := "They get their commit or rollback requests within a second. If a service is already running, `qiao doctor` tells whether " +
 			"the server refuses it. If a database is gone for good, docs/operating.md says how to end its branches."
 		if d.Phase == operator.Waiting {
-			then = "They get no order until you trigger one with an action below."
+			then = "They get no commit or rollback request until you trigger one with an action below."
 		}
 		fmt.Fprintf(out, "  start the services that are not connected\n      %s\n", then)
 	}
 	if d.Differences != nil {
 		fmt.Fprintf(out, "  qiao tx sql --xid %s\n      %s\n", display.Escape(d.XID),
-			"Writes the SQL that puts the rows back before a retry, and keeps the other change after it.")
+			"Writes SQL that restores the rows so that a retry succeeds, and then reapplies the other writer's change.")
 	}
 	for _, offer := range d.Actions {
 		fmt.Fprintf(out, "  %s\n      %s\n", display.Escape(offer.Command), display.Escape(offer.Consequence))

@@ -76,13 +76,14 @@ func (b *bulkAction) addTo(cmd *cobra.Command, a *apiFlags) {
 	b.api, b.cmd, b.filterFlags = a, cmd, filterFlags(&b.filter)
 	flags := cmd.Flags()
 	flags.AddFlagSet(b.filterFlags)
-	flags.BoolVar(&b.dryRun, "dry-run", false, "with a filter: list all that would be acted on, and do nothing")
+	flags.BoolVar(&b.dryRun, "dry-run", false, "with a filter: list the matching transactions, and change nothing")
 	flags.StringVar(&b.confirm, "confirm", "", "with a filter: act on exactly the transactions of the preview that printed this `code`")
-	flags.BoolVar(&b.yes, "yes", false, "with a filter: act on all that match now, without asking")
+	flags.BoolVar(&b.yes, "yes", false, "with a filter: act on all matching transactions, without asking")
 	cmd.Long += fmt.Sprintf(`
 
-With a filter in place of the XID, it shows what matches, asks, and acts on just these,
-up to %d. The exit code is 0 only if it succeeded for all of them.`, operator.MaxBulk)
+To act on many transactions (up to %d), give a filter instead of an XID. The command
+lists the matches, asks for confirmation, and acts only on those transactions. The exit
+code is 0 only if the action succeeded for all of them.`, operator.MaxBulk)
 	cmd.Example += "\n  qiao tx " + cmd.Name() + " --service stock --reason 'incident 42'"
 	single := cmd.Args
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

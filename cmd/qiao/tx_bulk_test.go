@@ -87,7 +87,7 @@ func (h *hanging) repairMany() {
 	require.Contains(h, out, "11 done, 1 failed")
 	require.Contains(h, out, xids[0])
 	h.failsWith("changed since that preview", append(retry, "--confirm", preview.Confirm)...)
-	require.Contains(h, h.run("tx", "audit", xids[12]), "nothing is on record")
+	require.Contains(h, h.run("tx", "audit", xids[12]), "the audit record has no entries")
 
 	h.exec(h.run("tx", "sql", "--amount", "amount"))
 	require.Contains(h, h.run(append(retry, "--yes")...), "2 done, 0 failed")

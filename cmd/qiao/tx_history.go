@@ -25,16 +25,16 @@ func newHistoryCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "history",
 		Short: "Search the finished transactions",
-		Long: `history lists finished transactions, the latest first, and says how far back it reaches.
-The conditions apply together. See docs/history.md.`,
+		Long: `history lists finished transactions, newest first, and says how far back the history
+reaches. A transaction must match all the filters that you give. See docs/history.md.`,
 		Example: `  qiao tx history --key order-4711
   qiao tx history --failed --service stock-service --since 2h
   qiao tx history --warning damage --since 7d
   qiao tx history --cause 'sold out' --since 2026-01-31 --until 2026-02-01 --json`,
 	}
 	historyFlags(cmd.Flags(), &f)
-	cmd.Flags().IntVar(&f.Limit, "limit", 50, "at most so many")
-	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue where an earlier list ended")
+	cmd.Flags().IntVar(&f.Limit, "limit", 50, "maximum number of results")
+	cmd.Flags().StringVar(&f.Cursor, "cursor", "", "continue from this cursor, which the previous page printed")
 	return apiCommand(&a, cmd, func(ctx context.Context, out io.Writer, _ []string) error {
 		page, err := searchHistory(ctx, a.Client, f, cmd.ErrOrStderr())
 		if err != nil {
@@ -63,9 +63,10 @@ func newExportCommand() *cobra.Command {
 	f := operator.HistoryFilter{Limit: operator.MaxPage}
 	cmd := &cobra.Command{
 		Use:   "export",
-		Short: "Write the finished transactions as JSON lines",
-		Long: `export writes one line of JSON for each finished transaction, the latest first, to keep
-them for longer than the server does. Progress and gaps go to standard error.`,
+		Short: "Export the finished transactions as JSON lines",
+		Long: `export writes one line of JSON for each finished transaction, newest first. Use it to
+keep the history for longer than the server does. It reports its progress, and any gaps
+in the history, on standard error.`,
 		Example: `  qiao tx export --since 2026-01-31 --until 2026-02-01 > 2026-01-31.jsonl`,
 	}
 	historyFlags(cmd.Flags(), &f)
@@ -75,21 +76,21 @@ them for longer than the server does. Progress and gaps go to standard error.`,
 }
 
 func historyFlags(flags *pflag.FlagSet, f *operator.HistoryFilter) {
-	flags.StringVar(&f.Key, "key", "", "only those with this business `key`")
-	flags.StringVar(&f.Name, "name", "", "only those with this `name`")
-	flags.StringVar(&f.Search, "search", "", "only those with this `text` at the end of their business key or in their name")
-	flags.StringVar(&f.XID, "xid", "", "only the one with this `XID`")
-	flags.StringVar(&f.Application, "application", "", "only those begun by this `application`")
-	flags.StringVar(&f.Group, "group", "", "only those of this transaction `group`")
-	flags.StringVar(&f.Service, "service", "", "only those in which this `application` took part")
-	flags.StringVar(&f.Resource, "resource", "", "only those with a branch on the resource with this `id`, or whose resources are unknown")
-	flags.StringSliceVar(&f.Statuses, "status", nil, "only those with one of these `outcomes`: Committed, Rollbacked, TimeoutRollbacked")
-	flags.BoolVar(&f.Failed, "failed", false, "only those that were not committed")
-	flags.StringVar(&f.Cause, "cause", "", "only those with this `text` in the cause of their rollback")
-	flags.StringVar(&f.Warning, "warning", "", "only those with a hazard of this `kind`, such as orphan-branch; any for all kinds, damage for all but harmless refusals and unverified calls")
-	flags.Func("since", "only those that ended at this `time` or later: "+timeForms, timeSetter(&f.Since))
-	flags.Func("until", "only those that ended before this `time`", timeSetter(&f.Until))
-	flags.Func("began-before", "only those that began before this `time`", timeSetter(&f.BeganBefore))
+	flags.StringVar(&f.Key, "key", "", "only transactions with this business `key`")
+	flags.StringVar(&f.Name, "name", "", "only transactions with this `name`")
+	flags.StringVar(&f.Search, "search", "", "only transactions with this `text` at the end of their business key or in their name")
+	flags.StringVar(&f.XID, "xid", "", "only the transaction with this `XID`")
+	flags.StringVar(&f.Application, "application", "", "only transactions begun by this `application`")
+	flags.StringVar(&f.Group, "group", "", "only transactions of this transaction `group`")
+	flags.StringVar(&f.Service, "service", "", "only transactions in which this `application` took part")
+	flags.StringVar(&f.Resource, "resource", "", "only transactions with a branch on the resource with this `id`, or whose resources are unknown")
+	flags.StringSliceVar(&f.Statuses, "status", nil, "only transactions with one of these `outcomes`: Committed, Rollbacked, TimeoutRollbacked")
+	flags.BoolVar(&f.Failed, "failed", false, "only transactions that were not committed")
+	flags.StringVar(&f.Cause, "cause", "", "only transactions with this `text` in the cause of their rollback")
+	flags.StringVar(&f.Warning, "warning", "", "only transactions with a hazard of this `kind`, such as orphan-branch; any for all kinds, damage for all but harmless refusals and unverified calls")
+	flags.Func("since", "only transactions that ended at this `time` or later: "+timeForms, timeSetter(&f.Since))
+	flags.Func("until", "only transactions that ended before this `time`", timeSetter(&f.Until))
+	flags.Func("began-before", "only transactions that began before this `time`", timeSetter(&f.BeganBefore))
 }
 
 const timeForms = "an age such as 90m or 7d, a local time such as 2026-01-31 or '2026-01-31 14:00', or RFC 3339"

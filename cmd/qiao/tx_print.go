@@ -92,10 +92,10 @@ func printDetails(out io.Writer, d *operator.Details) {
 	case d.Awaits != "":
 		fmt.Fprintf(out, "waits for\t%s\n", display.Escape(d.Awaits))
 		if d.Phase == operator.Open {
-			fmt.Fprintf(out, "time-out\t%s\n", in(d.Deadline))
+			fmt.Fprintf(out, "timeout\t%s\n", in(d.Deadline))
 		}
 	case d.Phase == operator.Open:
-		fmt.Fprintf(out, "time-out\t%s\n", in(d.Deadline))
+		fmt.Fprintf(out, "timeout\t%s\n", in(d.Deadline))
 		fmt.Fprintf(out, "waits for\t%s, which has not committed or rolled back yet\n", display.OrDash(d.Application))
 		if time.Since(d.Began) > longOpen {
 			fmt.Fprint(out, "\tone of its calls may hang: `qiao doctor --dsn '…'` tells whether a lock in a service's database keeps it waiting\n")
@@ -153,7 +153,7 @@ func in(at time.Time) string {
 func printBranch(out io.Writer, b *operator.Branch, reason string) {
 	fmt.Fprintf(out, "\nbranch %d\t%s, %s\n", b.ID, display.Escape(b.Type), display.Escape(b.Status))
 	fmt.Fprintf(out, "  resource\t%s\n", display.Escape(b.Resource))
-	service, connected := b.Client, "no service is connected that can carry out its orders"
+	service, connected := b.Client, "no service is connected that can commit or roll it back"
 	switch {
 	case protocol.IsHTTPClient(b.Client):
 		connected = "the server calls its URLs"
@@ -161,7 +161,7 @@ func printBranch(out io.Writer, b *operator.Branch, reason string) {
 			service = b.Service + ", enlisted by " + b.Client
 		}
 	case b.Connected && b.Gone:
-		connected = "its connection has ended, and another process that can carry out its orders is connected"
+		connected = "its connection has ended, and another process that can commit or roll it back is connected"
 	case b.Connected:
 		connected = "connected"
 	}
@@ -225,7 +225,7 @@ func recordLine(r *operator.Record) string {
 
 func printAudit(out io.Writer, page operator.Page[operator.Record]) {
 	if len(page.Items) == 0 {
-		fmt.Fprintln(out, "nothing is on record")
+		fmt.Fprintln(out, "the audit record has no entries")
 		return
 	}
 	fmt.Fprintln(out, "XID, ACCOUNT OR NODE\tTIME\tACTION\tBY (FROM)\tBEFORE → AFTER\tREASON")

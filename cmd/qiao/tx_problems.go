@@ -24,8 +24,9 @@ func newProblemsCommand() *cobra.Command {
 	cmd := apiCommand(&a, &cobra.Command{
 		Use:   "problems",
 		Short: "Group the stuck transactions by cause, service and table",
-		Long: `problems counts the stuck transactions that have one cause, with an example and the
-next step for each group. Other commands select a group with --problem ID.`,
+		Long: `problems groups the stuck transactions by cause. For each group, it shows the count, an
+example and the next step. To act on a whole group, pass its ID to another command with
+--problem ID.`,
 		Example: `  qiao tx problems
   qiao tx problems --service stock --json`,
 	}, func(ctx context.Context, out io.Writer, _ []string) error {
@@ -66,18 +67,23 @@ func newRepairSQLCommand() *cobra.Command {
 	var u undoFlags
 	cmd := &cobra.Command{
 		Use:   "sql",
-		Short: "Write the SQL that repairs rollbacks whose rows others have changed, or undoes lost transactions",
-		Long: `sql writes a script for the service's database. Run it, retry the transactions, and run
-the same script again. The first run sets the other writers' changes aside, so that the
-rollbacks succeed. The second applies these changes again. Further runs do no harm, and a
-value that has changed again is not overwritten. The script keeps its notes in a table
-qiao_repair, which it creates.
+		Short: "Generate SQL that repairs failed rollbacks or undoes lost transactions",
+		Long: `sql writes a repair script for a service's database. Use it when rollbacks fail because
+another writer has changed their rows:
 
-With --dsn, sql writes a script that undoes the lost transactions of that database: those
-that qiao doctor --dsn lists after the coordinator's store has lost writes. Some may have
-committed, so check each one first, as docs/operating.md describes. The script undoes a
-transaction completely, or not at all if one of its rows has changed since. If that
-change is harmless, name its column with --keep, and run the new script.`,
+  1. Run the script. It sets the other writer's changes aside.
+  2. Run qiao tx retry. The rollbacks now succeed.
+  3. Run the same script again. It reapplies the other writer's changes.
+
+Further runs are harmless, and the script never overwrites a value that has changed
+again. It records its progress in the table qiao_repair, which it creates.
+
+With --dsn, sql instead writes a script that undoes the lost transactions of that
+database. qiao doctor --dsn lists such transactions after the coordinator's store has
+lost writes. Some of them may have committed, so check each one first, as
+docs/operating.md describes. The script undoes a transaction completely, or not at all
+if one of its rows has changed since. If that change is harmless, name its column with
+--keep, and run the new script.`,
 		Example: `  qiao tx sql --table stock --amount count > repair.sql
   mysql shop < repair.sql
   qiao tx retry --table stock --reason 'incident 42'
@@ -90,7 +96,7 @@ change is harmless, name its column with --keep, and run the new script.`,
 	flags.AddFlagSet(filterFlags(&f))
 	flags.StringArrayVar(&o.Amounts, "amount", nil, "a numeric `column`, such as a balance, that is corrected by adding a difference; may be repeated")
 	flags.StringArrayVar(&o.Values, "value", nil, "a numeric `column`, such as a status, that is corrected by writing a value; may be repeated")
-	flags.BoolVar(&o.Audit, "audit", false, "write the second run from the audit record, if the script was lost after the retry")
+	flags.BoolVar(&o.Audit, "audit", false, "rebuild the script for the second run from the audit record, if you lost it after the retry")
 	u.addTo(flags)
 	write := func(ctx context.Context) (operator.Repair, error) {
 		if u.dsn == "" && slices.ContainsFunc([]string{"dsn", "driver", "keep", "java-zone"}, flags.Changed) {

@@ -31,8 +31,8 @@ type undoFlags struct {
 }
 
 func (u *undoFlags) addTo(flags *pflag.FlagSet) {
-	flags.StringVar(&u.dsn, "dsn", "", "undo the lost transactions of this `database`, as its service names it")
-	flags.StringVar(&u.driver, "driver", "", "of --dsn: "+driverUsage)
+	flags.StringVar(&u.dsn, "dsn", "", "undo the lost transactions of this `database`; give the DSN that its service uses")
+	flags.StringVar(&u.driver, "driver", "", "the driver for --dsn: "+driverUsage)
 	flags.StringArrayVar(&u.keep, "keep", nil, "with --dsn, a `column`, such as a note, that keeps its present value although later traffic has changed it; may be repeated")
 	flags.StringVar(&u.javaZone, "java-zone", "UTC", "with --dsn, the time `zone` of the database's Java services and of Config.JavaZone, in which undo records have their dates")
 }

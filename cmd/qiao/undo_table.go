@@ -54,14 +54,15 @@ func newUndoTableCommand() *cobra.Command {
 	}
 	return f.command(&cobra.Command{
 		Use:   "undo-table",
-		Short: "Create the undo table that AT needs in a service's database",
-		Long: `undo-table creates the tables that AT mode needs in the database of a service,
-if they are missing: undo_log, as Seata has it, and on SQLite the table with the
-file's own id. Existing tables stay as they are.`,
+		Short: "Create the undo table, which AT (automatic transaction) mode needs",
+		Long: `undo-table creates the table undo_log, with Seata's schema, in a service's database. AT
+mode stores undo records there: the values of rows before and after a change, which it
+needs for a rollback. On SQLite, the command also creates a table that holds the ID of
+the database file. Existing tables are not changed.`,
 		Example: `  qiao undo-table --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'
   qiao undo-table --driver pgx --dsn 'postgres://app:secret@127.0.0.1:5432/orders'
   qiao undo-table --driver sqlite --dsn /var/lib/orders/orders.db
-  qiao undo-table --driver mysql --print     # the statements, for a migration tool`,
+  qiao undo-table --driver mysql --print     # print the SQL, for a migration tool`,
 	})
 }
 
@@ -69,12 +70,12 @@ func newFenceTableCommand() *cobra.Command {
 	f := tables{script: fence.DDL, create: fence.CreateTable, ready: "fenced actions"}
 	return f.command(&cobra.Command{
 		Use:   "fence-table",
-		Short: "Create the table that fenced TCC actions need in a service's database",
-		Long: `fence-table creates the table tcc_fence_log, as Seata has it, in the database of a
-service whose TCC actions or calls with a compensation are fenced. An existing
-table stays as it is.`,
+		Short: "Create the fence table for TCC (try, confirm, cancel) actions",
+		Long: `fence-table creates the table tcc_fence_log, with Seata's schema, in a service's
+database. Fenced TCC actions and fenced calls with a compensation use the table to run
+each phase at most once, and in the right order. An existing table is not changed.`,
 		Example: `  qiao fence-table --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/accounts'
-  qiao fence-table --driver pgx --print      # the statements, for a migration tool`,
+  qiao fence-table --driver pgx --print      # print the SQL, for a migration tool`,
 	})
 }
 
@@ -83,12 +84,13 @@ func newOutboxTableCommand() *cobra.Command {
 	var delayed bool
 	cmd := f.command(&cobra.Command{
 		Use:   "outbox-table",
-		Short: "Create the tables of an outbox in a service's database",
-		Long: `outbox-table creates the tables qiao_outbox and qiao_outbox_relay in the database of a
-service that sends messages when its transactions have committed. Existing tables
-stay as they are. The service needs the undo table, too: see qiao undo-table.`,
+		Short: "Create the outbox tables, for sending messages after a commit",
+		Long: `outbox-table creates the tables qiao_outbox and qiao_outbox_relay in a service's
+database. The outbox keeps the service's messages there, and sends them after their
+transaction has committed. Existing tables are not changed. The service also needs the
+undo table; see qiao undo-table.`,
 		Example: `  qiao outbox-table --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/orders'
-  qiao outbox-table --driver pgx --print     # the statements, for a migration tool`,
+  qiao outbox-table --driver pgx --print     # print the SQL, for a migration tool`,
 		PreRun: func(*cobra.Command, []string) {
 			if delayed {
 				f.script, f.create = outbox.DelayedDDL, outbox.CreateDelayedTables
@@ -103,11 +105,12 @@ func newInboxTableCommand() *cobra.Command {
 	f := tables{script: outbox.InboxDDL, create: outbox.CreateInboxTable, ready: "an inbox"}
 	return f.command(&cobra.Command{
 		Use:   "inbox-table",
-		Short: "Create the table by which a consumer applies each message once",
+		Short: "Create the inbox table, for applying each received message once",
 		Long: `inbox-table creates the table qiao_inbox in the database of a service that consumes
-messages with outbox.Inbox. An existing table stays as it is.`,
+messages. outbox.Inbox uses the table to apply each message only once. An existing
+table is not changed.`,
 		Example: `  qiao inbox-table --driver mysql --dsn 'app:secret@tcp(127.0.0.1:3306)/points'
-  qiao inbox-table --driver pgx --print      # the statements, for a migration tool`,
+  qiao inbox-table --driver pgx --print      # print the SQL, for a migration tool`,
 	})
 }
 
@@ -161,7 +164,7 @@ func (f *tables) run(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-const driverUsage = "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a DSN of PostgreSQL, otherwise mysql)"
+const driverUsage = "mysql (MariaDB too), pgx (PostgreSQL) or sqlite (default: pgx for a PostgreSQL DSN, otherwise mysql)"
 
 // defaultDriver never chooses SQLite, because the name of a file can be a DSN of MySQL too.
 func defaultDriver(dsn string) string {

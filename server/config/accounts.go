@@ -31,11 +31,11 @@ func defaultAccounts() Accounts {
 
 func (a *Accounts) settings() []Setting {
 	return []Setting{
-		{"accounts.first-token-file", "file for the token that makes the first account; default: first-account-token in the directory data", text(&a.FirstTokenFile), nil},
-		{"accounts.recover", "leave a token for one more administrator although there are accounts: for when nobody can log in any more", yesNo(&a.Recover), nil},
-		{"accounts.session-idle", "how long a person stays logged in without doing anything", period(&a.SessionIdle), nil},
-		{"accounts.session-longest", "how long a person stays logged in at most", period(&a.SessionLongest), nil},
-		{"accounts.protect", "comma-separated paths that need an access token once there are accounts: some of " + strings.Join(Monitoring, ", "), list(&a.Protect), nil},
+		{"accounts.first-token-file", "file to which the server writes the token for creating the first account; default: first-account-token in the data directory", text(&a.FirstTokenFile), nil},
+		{"accounts.recover", "write a token for creating another administrator even if accounts exist; use it when nobody can log in", yesNo(&a.Recover), nil},
+		{"accounts.session-idle", "idle timeout of a login session", period(&a.SessionIdle), nil},
+		{"accounts.session-longest", "maximum lifetime of a login session", period(&a.SessionLongest), nil},
+		{"accounts.protect", "comma-separated paths that require an access token once accounts exist; choose from " + strings.Join(Monitoring, ", "), list(&a.Protect), nil},
 	}
 }
 

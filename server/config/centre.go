@@ -24,7 +24,7 @@ func (c *Centre) settings() []Setting {
 	return append([]Setting{
 		{"config.centre", "Seata configuration centre to take settings from (docs/centres.md): zookeeper://host:port,host:port, etcd://host:port, nacos://host:port, consul://host:port, apollo://host:port or file:///path; empty for none", text(&c.Address), nil},
 		{"config.username", "user of the configuration centre", text(&c.Username), nil},
-		{"config.password-file", "file with that user's password, with an ACL token of Consul, or with the secret of an access key of Apollo; these two have no user", text(&c.PasswordFile), nil},
+		{"config.password-file", "file with the password of config.username, or with a Consul ACL token or the secret of an Apollo access key, which need no user", text(&c.PasswordFile), nil},
 	}, c.Secure.settings("config", "the configuration centre")...)
 }
 

@@ -23,11 +23,11 @@ type Eureka struct {
 
 func (e *Eureka) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.eureka.service-url", "peers of Eureka, comma-separated, each as http://host:8761/eureka", list(&e.ServiceURL), nil},
-		{"registry.eureka.application", "name of the Seata cluster to register in, which is that of the application in Eureka", text(&e.Application), nil},
+		{"registry.eureka.service-url", "Eureka servers, comma-separated, each as http://host:8761/eureka", list(&e.ServiceURL), nil},
+		{"registry.eureka.application", "name of the Seata cluster to register in, which is the application name in Eureka", text(&e.Application), nil},
 		{"registry.eureka.username", "user, if Eureka requires basic authentication", text(&e.Username), nil},
 		{"registry.eureka.password-file", "file with the Eureka user's password", text(&e.PasswordFile), nil},
-		{"registry.eureka.lease-ttl", "duration of the server's lease in Eureka, which it renews three times as often", period(&e.LeaseTTL), nil},
+		{"registry.eureka.lease-ttl", "duration of the server's lease in Eureka; the server renews it three times in that period", period(&e.LeaseTTL), nil},
 	}, e.Secure.settings("registry.eureka", "Eureka"))
 }
 

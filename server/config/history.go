@@ -25,8 +25,8 @@ func (h *History) settings() []Setting {
 	return []Setting{
 		{"history.enabled", "keep finished transactions for qiao tx history and the console (docs/history.md)", yesNo(&h.Enabled), nil},
 		{"history.keep", "how long the history keeps committed transactions", period(&h.Keep), nil},
-		{"history.keep-failed", "how long it keeps all others; history.keep applies if that is longer", period(&h.KeepFailed), nil},
-		{"history.max-mib", "size of the history, in MiB, at which its oldest part is deleted; 0 is 256, or 32 in Redis", number(&h.MaxMiB), nil},
+		{"history.keep-failed", "how long the history keeps transactions that did not commit; history.keep applies if that is longer", period(&h.KeepFailed), nil},
+		{"history.max-mib", "size of the history, in MiB, at which its oldest part is deleted; 0 means 256, or 32 in Redis", number(&h.MaxMiB), nil},
 	}
 }
 

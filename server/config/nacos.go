@@ -20,7 +20,7 @@ type Nacos struct {
 
 func (n *Nacos) settings() []Setting {
 	return slices.Concat([]Setting{
-		{"registry.nacos.server-addr", "servers of Nacos, from 2.0 on, comma-separated, each host:port of its HTTP API; the port above by 1000 is used, too", list(&n.ServerAddr), nil},
+		{"registry.nacos.server-addr", "Nacos servers (2.0 or later), comma-separated, each as the host:port of its HTTP API; that port plus 1000 must be reachable too", list(&n.ServerAddr), nil},
 		{"registry.nacos.namespace", "id of the namespace in Nacos", text(&n.Namespace), nil},
 		{"registry.nacos.group", "group of the service in Nacos, or several, comma-separated", list(&n.Group), nil},
 		{"registry.nacos.application", "name of the service in Nacos", text(&n.Application), nil},

@@ -27,6 +27,6 @@ func (c *Config) namingServerSettings() []Setting {
 		{"registry.namingserver.server-addr", "Seata's naming servers (registry.type seata), comma-separated, each host:port", list(&n.ServerAddr), later("server-addr")},
 		{"registry.namingserver.username", "user of the naming servers, if they require authentication", text(&n.Username), later("username")},
 		{"registry.namingserver.password-file", "file with that user's password", text(&n.PasswordFile), nil},
-		{"registry.namingserver.heartbeat-period", "how often the server repeats to the naming servers that it is there", period(&n.Heartbeat), later("heartbeat-period")},
+		{"registry.namingserver.heartbeat-period", "interval between heartbeats to the naming servers", period(&n.Heartbeat), later("heartbeat-period")},
 	}, n.Secure.settings("registry.namingserver", "the naming servers"))
 }

@@ -62,22 +62,22 @@ func (r *Redis) settings() []Setting {
 	}
 	return slices.Concat([]Setting{
 		{"store.redis.mode", "how Redis is deployed: single, sentinel or cluster", word(&r.Mode), nil},
-		{"store.redis.single.host", "host of Redis, in mode single", text(&r.Host), seata("store.redis.host")},
-		{"store.redis.single.port", "port of Redis, in mode single", number(&r.Port), seata("store.redis.port")},
-		{"store.redis.sentinel.master-name", "name that the sentinels give the primary", text(&r.MasterName), nil},
+		{"store.redis.single.host", "Redis host, in mode single", text(&r.Host), seata("store.redis.host")},
+		{"store.redis.single.port", "Redis port, in mode single", number(&r.Port), seata("store.redis.port")},
+		{"store.redis.sentinel.master-name", "master name that is configured in Redis Sentinel", text(&r.MasterName), nil},
 		{"store.redis.sentinel.sentinel-hosts", "the sentinels, as comma-separated host:port", list(&r.SentinelHosts), nil},
 		{"store.redis.sentinel.user", "user of the sentinels, if they require authentication", text(&r.SentinelUser), nil},
 		{"store.redis.sentinel.password-file", "file with the sentinel user's password", text(&r.SentinelPasswordFile), nil},
-		{"store.redis.cluster.nodes", "some nodes of the Redis cluster, as comma-separated host:port", list(&r.ClusterNodes), nil},
+		{"store.redis.cluster.nodes", "seed nodes of the Redis Cluster, as comma-separated host:port", list(&r.ClusterNodes), nil},
 		{"store.redis.cluster.hash-tag", "hash tag in every key, which keeps all keys in one shard of the cluster", text(&r.HashTag), nil},
-		{"store.redis.database", "number of the database; a cluster has only 0", number(&r.Database), nil},
-		{"store.redis.user", "user of Redis; default: Redis's default user", text(&r.User), nil},
+		{"store.redis.database", "Redis database number; Redis Cluster has only database 0", number(&r.Database), nil},
+		{"store.redis.user", "Redis user; default: Redis's default user", text(&r.User), nil},
 		{"store.redis.password-file", "file with the Redis user's password", text(&r.PasswordFile), nil},
 	}, r.Secure.settings("store.redis", "Redis"), []Setting{
-		{"store.redis.connections", "number of connections for writing; up to 16 more are for reading", number(&r.Connections), nil},
-		{"store.redis.wait-replicas", "number of replicas that must have a step before it is acknowledged; 0 waits for none; with sentinels use all, which waits for each replica that they could promote", waitReplicasValue{r}, nil},
-		{"store.redis.wait-timeout", "how long to wait for these replicas; after that the request fails, and the step's outcome is unknown", period(&r.WaitTimeout), nil},
-		{"store.redis.node-lease", "how long a server that has stopped responding keeps its worker id and its share of the due work", period(&r.NodeLease), nil},
+		{"store.redis.connections", "number of Redis connections for writes; reads use up to 16 additional connections", number(&r.Connections), nil},
+		{"store.redis.wait-replicas", "number of replicas that must have a write before it is acknowledged; 0 waits for none; with Sentinel use all, which waits for every replica that could be promoted", waitReplicasValue{r}, nil},
+		{"store.redis.wait-timeout", "timeout for store.redis.wait-replicas; after it the request fails, and the outcome of the write is unknown", period(&r.WaitTimeout), nil},
+		{"store.redis.node-lease", "how long an unresponsive server keeps its worker ID and its share of the timeouts and retries", period(&r.NodeLease), nil},
 	})
 }
 

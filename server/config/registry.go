@@ -67,16 +67,16 @@ func (c *Config) registrySettings() []Setting {
 		{"registry.etcd3.cert-file", "client certificate for etcd, in PEM", text(&c.Etcd.CertFile), nil},
 		{"registry.etcd3.key-file", "private key of the client certificate, in PEM", text(&c.Etcd.KeyFile), nil},
 		{"registry.etcd3.lease-ttl", "how long a server stays registered after it has died, in whole seconds", period(&c.Etcd.LeaseTTL), nil},
-		{"registry.zk.server-addr", "servers of ZooKeeper, comma-separated, each host:port; a root path may follow the last", list(&zk.ServerAddr), nil},
+		{"registry.zk.server-addr", "ZooKeeper servers, comma-separated, each host:port; a root path may follow the last server", list(&zk.ServerAddr), nil},
 		{"registry.zk.cluster", "name of the Seata cluster to register in", text(&zk.Cluster), nil},
-		{"registry.zk.username", "user for ZooKeeper's scheme digest", text(&zk.Username), nil},
+		{"registry.zk.username", "user for ZooKeeper's digest authentication", text(&zk.Username), nil},
 		{"registry.zk.password-file", "file with that user's password", text(&zk.PasswordFile), nil},
 		{"registry.zk.session-timeout", "how long a server stays registered after it has died", period(&zk.SessionTimeout), nil},
 	}, zk.Secure.settings("registry.zk", "ZooKeeper"), []Setting{
 		{"registry.redis.server-addr", "Redis to register in, as host:port", text(&redis.ServerAddr), nil},
-		{"registry.redis.db", "number of the database", number(&redis.Database), nil},
+		{"registry.redis.db", "Redis database number", number(&redis.Database), nil},
 		{"registry.redis.cluster", "name of the Seata cluster to register in", text(&redis.Cluster), nil},
-		{"registry.redis.username", "user of Redis; default: Redis's default user", text(&redis.Username), nil},
+		{"registry.redis.username", "Redis user; default: Redis's default user", text(&redis.Username), nil},
 		{"registry.redis.password-file", "file with the Redis user's password", text(&redis.PasswordFile), nil},
 	}, redis.Secure.settings("registry.redis", "Redis"))
 }

@@ -14,7 +14,7 @@ type Secure struct {
 func (s *Secure) settings(prefix, of string) []Setting {
 	return []Setting{
 		{prefix + ".tls", "connect to " + of + " with TLS", yesNo(&s.TLS), nil},
-		{prefix + ".ca-file", "authorities, in PEM, by which the certificate of " + of + " is checked; default: the system's", text(&s.CAFile), nil},
+		{prefix + ".ca-file", "CA certificates, in PEM, for verifying " + of + "; default: the system's", text(&s.CAFile), nil},
 		{prefix + ".cert-file", "certificate to present to " + of + ", in PEM", text(&s.CertFile), nil},
 		{prefix + ".key-file", "the private key of " + prefix + ".cert-file, in PEM", text(&s.KeyFile), nil},
 	}

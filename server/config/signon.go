@@ -28,14 +28,14 @@ type SignOn struct {
 func (s *SignOn) settings() []Setting {
 	gives := "comma-separated values of sign-on.role-claim that give the role "
 	return []Setting{
-		{"sign-on.issuer", "address of the OpenID Connect provider with which people log in; empty for none", text(&s.Issuer), nil},
+		{"sign-on.issuer", "issuer URL of the OpenID Connect provider for single sign-on; empty for none", text(&s.Issuer), nil},
 		{"sign-on.client-id", "this server's client id at the provider", text(&s.ClientID), nil},
 		{"sign-on.client-secret-file", "file with the client's secret; empty for a public client", text(&s.ClientSecretFile), nil},
 		{"sign-on.url", "address at which browsers reach the console; the provider must allow /api/v2/session/signed-on below it as a redirect URI", text(&s.URL), nil},
 		{"sign-on.scopes", "comma-separated scopes to ask the provider for", list(&s.Scopes), nil},
-		{"sign-on.name-claim", "claim with a person's name", text(&s.NameClaim), nil},
-		{"sign-on.role-claim", "claim, a text or a list, that gives people their roles; a.b is the claim b within a", text(&s.RoleClaim), nil},
-		{"sign-on.read", gives + "read; * for everybody whom the provider knows", list(&s.Read), nil},
+		{"sign-on.name-claim", "claim that holds the user's name", text(&s.NameClaim), nil},
+		{"sign-on.role-claim", "claim, a string or a list, that determines the user's role; a.b means the claim b nested in a", text(&s.RoleClaim), nil},
+		{"sign-on.read", gives + "read; * for every user of the provider", list(&s.Read), nil},
 		{"sign-on.operate", gives + "operate", list(&s.Operate), nil},
 		{"sign-on.administer", gives + "administer", list(&s.Administer), nil},
 	}

@@ -65,19 +65,20 @@ var (
 	flagLine    = regexp.MustCompile(`^ +(?:(-[a-zA-Z]), )?--([a-z0-9-]+)(?: ([a-zA-Z|]+))?   `)
 )
 
-// addCommands adds a command with its flags and the commands below it, as --help lists them.
+// addCommands adds a command with its flags and the commands below it, as qiao help lists them.
 func addCommands(t *testing.T, offers map[string]bool, program string, command string) {
 	t.Helper()
 	offers["command "+command] = true
-	help, err := exec.Command(program, append(strings.Fields(command)[1:], "--help")...).Output()
+	help, err := exec.Command(program, append([]string{"help"}, strings.Fields(command)[1:]...)...).Output()
 	require.NoError(t, err, command)
-	section := ""
-	for line := range strings.Lines(string(help)) {
+	_, usage, _ := strings.Cut(string(help), "Usage:\n") // the description before it may have lists of its own
+	section := "Usage:"
+	for line := range strings.Lines(usage) {
 		if line != "" && line[0] != ' ' {
 			section = strings.TrimSpace(line)
 			continue
 		}
-		if found := commandLine.FindStringSubmatch(line); found != nil && section == "Available Commands:" {
+		if found := commandLine.FindStringSubmatch(line); found != nil && listsCommands(section) {
 			addCommands(t, offers, program, command+" "+found[1])
 		}
 		if found := flagLine.FindStringSubmatch(line); found != nil && strings.HasSuffix(section, "lags:") {
@@ -89,6 +90,11 @@ func addCommands(t *testing.T, offers map[string]bool, program string, command s
 			}
 		}
 	}
+}
+
+// listsCommands reports whether a section of the help is "Available Commands:" or a group of commands.
+func listsCommands(section string) bool {
+	return !slices.Contains([]string{"Usage:", "Aliases:", "Examples:", "Flags:", "Global Flags:"}, section)
 }
 
 // settingRow is a row of the table in the documentation, which is made from the settings themselves.

@@ -45,7 +45,7 @@ type Service struct {
 func Modes(cfg *client.Config) []Mode {
 	return []Mode{
 		{Name: "none", About: "no coordinator: local transactions only", Baseline: true, Open: openPlain},
-		{Name: "floor", About: "AT's images and undo records written by hand, no coordinator", Baseline: true, Open: openFloor},
+		{Name: "floor", About: "no coordinator, but AT's extra SQL (row images, undo records) written by hand", Baseline: true, Open: openFloor},
 		{Name: "at", About: "AT with default settings", holdsRows: true, Open: withDataSource(cfg, func(*datasource.Config, *Workload) {})},
 		{Name: "at-counter", About: "AT with the hot columns declared as counters", Only: []string{"hot-counter", "flash-sale", "hot-last", "hot-autocommit", "shop"},
 			Open: withDataSource(cfg, func(c *datasource.Config, w *Workload) { c.Counters = w.counters[0] })},

@@ -66,7 +66,7 @@ func twoRows() Workload {
 	count := rowOf("tally", "id = ?", int64(1)).update("n = n + 1", "n = n - 1")
 	steps := []Step{{Statements: []Statement{takeItem(1), count}}}
 	return Workload{
-		Name: "two-rows", About: "4 callers, 2 hot rows in one local transaction, 10 % declined", Callers: 4, hotRow: true,
+		Name: "two-rows", About: "4 callers update the same 2 rows in one local transaction, 10 % declined", Callers: 4, hotRow: true,
 		tables:   []table{counters("stock", 1), counters("tally", 1)},
 		accounts: []account{{0, "stock", "n"}, {0, "tally", "n"}},
 		generate: func(id int64, _ *rand.Rand) Order {

@@ -15,7 +15,7 @@ const (
 // only merchant, and holds all of that during its payment call.
 func shop() Workload {
 	return Workload{
-		Name: "shop", About: "16 callers, foreign keys, 2 hot rows, pause 100 ms, 10 % declined",
+		Name: "shop", About: "16 callers, 2 hot rows (best seller, merchant), foreign keys, pause 100 ms, 10 % declined",
 		Callers:  16, // more could not all have their turn at an ordinary lock within LockWait
 		hotRow:   true,
 		generate: shopOrder,

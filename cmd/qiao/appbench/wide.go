@@ -52,7 +52,7 @@ var wideTables = []table{
 // wide has the rows and arguments of a shop's services: decimals are bound as strings, and times as time.Time.
 func wide() Workload {
 	return Workload{
-		Name: "wide", About: "5 statements on rows of 18 to 21 columns: Chinese text, decimals, times", Callers: defaultCallers,
+		Name: "wide", About: "2 UPDATEs and 3 INSERTs on rows of 18 to 21 columns (Chinese text, decimals, times)", Callers: defaultCallers,
 		tables: wideTables, generate: wideOrder,
 		accounts: []account{
 			{0, "product", "(stock - 1000000) * id"}, {0, "product", "ROUND(revenue * 100)"}, {0, "stock_movement", "quantity * product_id"},

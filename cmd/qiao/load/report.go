@@ -65,8 +65,8 @@ func (r *Report) WriteTo(w io.Writer) (int64, error) {
 mode %s, %d branches, %d callers on %d connections
   %.0f tx/s, p50 %.2f ms, p99 %.2f ms
   %d committed, %d lock conflicts, %d errors, %d of them transactions that the server did not begin%s
-  %d branches registered, %d phase-two orders, drained in %.2f s
-  server: %s batches a transaction, %s CPU s per 1,000 transactions, %s MB resident
+  %d branches registered, %d phase-two requests, drained in %.2f s
+  server: %s batches per transaction, %s CPU s per 1,000 transactions, %s MB resident
 `,
 		r.Mode, r.Branches, r.Concurrency, r.Connections,
 		r.TxPerS, r.P50MS, r.P99MS,
