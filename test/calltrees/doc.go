@@ -9,7 +9,7 @@
 // and at the end. Go dictates their steps and keeps their notes, so the oracle is the same. Without the starter it must find
 // that Dubbo's retry commits a write twice.
 //
-// The trees leave out what docs/guarantees.md and docs/java.md list as unnoticed.
+// The trees leave out what docs/limits.md and docs/java.md list as unnoticed.
 // A failure prints its tree, and the seed that generates it.
 // The package is a module of its own, because of the frameworks.
 package calltrees
