@@ -10,9 +10,30 @@ import (
 
 	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
-// DBConfig holds a database's settings, such as its mode or its connection limit.
+// DBConfig holds the settings of [App.OpenDBWith]. It needs Driver and DSN. These are the fields that most programs
+// use:
+//
+//   - Driver and DSN are the two arguments of [sql.Open].
+//   - Mode is [datasource.AT], the default, which saves the previous values of changed rows, or [datasource.XA], which
+//     uses the database's own two-phase commit.
+//   - LocalTables lists tables that no global transaction changes, as in "users, sessions". Writes to them need neither
+//     [App.Run] nor [AllowLocal].
+//   - ResourceID names the database to the coordinator. All services on one database must use the same name, or they do
+//     not see each other's locks. By default, it is derived from the DSN, or from the file on SQLite.
+//   - Log receives problems that cannot be returned to a caller. Default: the App's logger.
+//
+// These fields apply only to AT:
+//
+//   - MaxConns limits the connections that run your statements. Use it instead of SetMaxOpenConns. Default: no limit.
+//   - LockWait is how long a statement waits for a row that another global transaction has locked. Default 3 s.
+//   - Counters lists columns that transactions only add to or subtract from, as in "stock.n". Transactions that
+//     subtract from such a column do not wait for each other. See docs/counters.md.
+//   - GlobalLocks makes writes outside of global transactions wait for global locks too. Default false.
+//
+// [datasource.Config] describes every field.
 type DBConfig = datasource.Config
 
 // database is a pool that an App has opened.
@@ -46,7 +67,7 @@ func (a *App) OpenDBWith(ctx context.Context, cfg DBConfig) (*sql.DB, error) {
 	db, err := datasource.Open(ctx, a.client.RM(), cfg)
 	if errors.Is(err, datasource.ErrNoUndoTable) {
 		if createErr := a.createUndoTable(ctx, cfg); createErr != nil {
-			return nil, fmt.Errorf("%w; OpenDB could not create it: %w", err, createErr)
+			return nil, errdoc.NoUndoTable.Wrap(fmt.Errorf("%w; OpenDB could not create it: %w", err, createErr))
 		}
 		a.log.InfoContext(ctx, "created Qiao's undo table", "driver", cfg.Driver)
 		db, err = datasource.Open(ctx, a.client.RM(), cfg)

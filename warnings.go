@@ -8,6 +8,7 @@ import (
 
 	qiaohttp "github.com/qiao-tx/qiao/client/http"
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
 
@@ -31,7 +32,7 @@ func (a *App) checkPoolLimits(ctx context.Context) {
 		}
 		if limit := db.Stats().MaxOpenConnections; limit > 0 {
 			a.log.WarnContext(ctx, "with SetMaxOpenConns, transactions that wait for one row can use up the pool and stall for seconds",
-				"limit", limit, "remedy", "remove SetMaxOpenConns, and pass the limit to OpenDBWith as DBConfig.MaxConns")
+				"limit", limit, "remedy", errdoc.PoolLimit.Text("remove SetMaxOpenConns, and pass the limit to OpenDBWith as DBConfig.MaxConns"))
 		}
 	}
 }
@@ -84,5 +85,6 @@ func (a *App) warnOfLostContext(r *http.Request) {
 		return
 	}
 	a.log.WarnContext(r.Context(), "a request inside a global transaction lacks its context, so the called service's writes survive a rollback",
-		"route", route, "remedy", "create it with http.NewRequestWithContext and the transaction's context; call a third party with a plain http.Client")
+		"route", route, "remedy", errdoc.LostContext.Text("create it with http.NewRequestWithContext and the transaction's context; "+
+			"call a third party with a plain http.Client"))
 }

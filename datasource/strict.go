@@ -14,6 +14,7 @@ import (
 
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlctx"
 	"github.com/qiao-tx/qiao/protocol/xid"
 )
@@ -100,6 +101,9 @@ func (s *strictConnector) CheckWrite(ctx context.Context, query string) error {
 // because handlers often turn an error into a bare status 500.
 func (s *strictConnector) report(ctx context.Context, problem error, stack []runtime.Frame, remedy string) error {
 	site := callSite(stack)
+	if problem == ErrLocalWrite {
+		remedy = errdoc.LocalWrite.Text(remedy)
+	}
 	if _, known := s.logged.LoadOrStore(site, true); !known {
 		s.log.WarnContext(ctx, problem.Error(), "caller", site, "remedy", remedy)
 	}

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
 // Backlog describes the unsent messages, for metrics and alerts.
@@ -114,7 +116,7 @@ func (o *Outbox) recordFailure(ctx context.Context, id int64, counts, refused bo
 		aside, state = true, 1
 	}
 	_, err = o.db.ExecContext(ctx, o.sql("UPDATE qiao_outbox SET attempts = ?, set_aside = ?, last_error = ? WHERE id = ?"),
-		attempts, state, storable(cause.Error(), 1000), id)
+		attempts, state, storable(errdoc.Strip(cause.Error()), 1000), id)
 	if err != nil {
 		return false, fmt.Errorf("note why a message failed: %w", err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/backlog"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/rowdiff"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/protocol/ext"
@@ -163,7 +164,7 @@ func (m *Manager) inquire(ctx context.Context, q ext.Inquiry) (report ext.Report
 	if r, ok := r.(ext.Responder); ok {
 		var err error
 		if report, err = r.Inquire(ctx, q.XID); err != nil {
-			report.Error = err.Error()
+			report.Error = errdoc.Strip(err.Error())
 		}
 	}
 	return report

@@ -23,7 +23,7 @@ func (t *Tx) Commit(ctx context.Context) error {
 	defer t.running.Store(false)
 	done := t.work.Decide(ctx)
 	defer done()
-	err := t.commit(ctx, t.requestCommit)
+	err := withPointer(t.commit(ctx, t.requestCommit))
 	t.complete(ctx, err) // first, or a cancelled task that rolls back would run the hooks with its context
 	if t.hasEnded() {
 		t.stopTasks(ctx)

@@ -57,9 +57,14 @@ var (
 	ErrRefused = errors.New("the coordinator refused")
 )
 
-// Unavailable is the error of a request that no coordinator answered, or none could
-// carry out because their store failed or was full. tm.Unavailable and rm.Unavailable
-// are one type.
+// Unavailable is the error of a request that no coordinator answered, or that none could carry out because its store
+// failed or was full. It matches [ErrUnavailable]. tm.Unavailable and rm.Unavailable are the same type, with these
+// fields:
+//
+//   - Op names the request, such as "begin", "commit" or "register branch".
+//   - SafeToRetry is true if the request was certainly not carried out. If it is false, only the reply may have been
+//     lost.
+//   - Cause is the underlying error.
 type Unavailable = protocol.Unavailable
 
 // Outcome is the error of a transaction whose status is not the one that its caller requested.
@@ -77,6 +82,9 @@ func (e *Outcome) Error() string {
 	text := fmt.Sprintf("%s of %s: %v (status %s)", e.Asked, e.XID, e.kinds[0], e.Status)
 	if errors.Is(e, ErrHeuristic) && !errors.Is(e, ErrCommitted) {
 		text += "; a Qiao server tells why, and what to do: qiao tx show " + e.XID
+	}
+	if entry, ok := entries.Find(e); ok {
+		return entry.Text(text)
 	}
 	return text
 }

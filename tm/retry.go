@@ -47,9 +47,9 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		}
 		switch {
 		case errors.As(unfinished, new(*Outcome)):
-			return errors.Join(nonRetryable(err), unfinished)
+			return join(nonRetryable(err), unfinished)
 		case unfinished != nil:
-			return errors.Join(err, unfinished)
+			return join(err, unfinished)
 		case !again:
 			return err
 		}
@@ -58,7 +58,7 @@ func (m *Manager) launchWithRetries(ctx context.Context, opts Options, fn func(c
 		select {
 		case <-time.After(delay/2 + rand.N(delay)): // with jitter, or those that conflicted would meet again
 		case <-ctx.Done():
-			return errors.Join(err, whyEnded(ctx))
+			return join(err, whyEnded(ctx))
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/txlabel"
 	"github.com/qiao-tx/qiao/protocol"
 )
@@ -66,7 +67,7 @@ func (m *Manager) withCause(ctx context.Context, cause error) context.Context {
 	default:
 		text = fmt.Sprint(cause) // survives an Error method that panics, as that of a nil pointer may
 	}
-	return txlabel.Cause.With(ctx, text)
+	return txlabel.Cause.With(ctx, errdoc.Strip(text))
 }
 
 type slowKey struct{}

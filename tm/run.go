@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/internal/tracing"
 	"github.com/qiao-tx/qiao/protocol/xid"
@@ -147,7 +148,8 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	err = fn(inside)
 	if err == nil && !inside.used.Load() {
 		m.unused.Do(func() {
-			m.log.WarnContext(ctx, "nothing took part in a global transaction: pass the context of its function to every statement and call, and open its databases with datasource.Open",
+			m.log.WarnContext(ctx, errdoc.NothingTookPart.Text("nothing took part in a global transaction: "+
+				"pass the context of its function to every statement and call, and open its databases with datasource.Open"),
 				"name", opts.Name, "xid", tx.XID(), "business_key", tx.key)
 		})
 	}
@@ -174,14 +176,14 @@ func (w *usageTracker) Value(key any) any {
 // finish decides as fn's error says, and returns what Run does.
 func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 	if err == nil {
-		undone := t.commit(ctx, t.requestLastCommit)
+		undone := withPointer(t.commit(ctx, t.requestLastCommit))
 		if mayHaveCommitted(undone) {
 			return nonRetryable(undone)
 		}
 		return undone
 	}
 	if t.expired() {
-		err = errors.Join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
+		err = join(err, fmt.Errorf("%s is rolled back: %w", t.XID(), ErrTimedOut))
 	} else if !opts.rollsBack(err) {
 		spared := matchesAny(opts.NoRollbackFor, err) // so the program knows that it commits
 		undone := t.commit(ctx, t.requestLastCommit)
@@ -192,23 +194,24 @@ func (t *Tx) finish(ctx context.Context, opts Options, err error) error {
 			}
 		}
 		if undone != nil {
-			return errors.Join(err, undone)
+			return join(err, undone)
 		}
 		return err
 	}
 	conflict, undone := t.rollback(ctx, err, isSlow(err))
 	var own interface{ HeldBy(xid string) bool } // a *rm.LockConflict
 	if errors.As(err, &own) && own.HeldBy(t.XID()) {
-		err = nonRetryable(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: pass the context of its function to every statement and call", err))
+		err = nonRetryable(withPointer(fmt.Errorf("%w; this is the transaction itself, so running it again does not help: "+
+			"pass the context of its function to every statement and call", err)))
 	}
 	switch {
 	case errors.As(undone, new(*Outcome)):
 		err = nonRetryable(err)
 	case conflict != nil && !errors.Is(err, ErrLockConflict): // another service met it, whose answer does not tell
-		err = errors.Join(err, conflict)
+		err = join(err, conflict)
 	}
 	if undone != nil {
-		return errors.Join(err, undone)
+		return join(err, undone)
 	}
 	return err
 }
@@ -247,7 +250,7 @@ func (m *Manager) nest(ctx context.Context, opts Options, fn func(ctx context.Co
 		case !returned:
 			_ = m.preventCommit(ctx, errors.New("a nested part panicked"))
 		case err != nil && (m.cfg.NestedIgnoresRules || opts.rollsBack(err)):
-			err = errors.Join(err, m.preventCommit(ctx, err))
+			err = join(err, m.preventCommit(ctx, err))
 		case err != nil:
 			m.nestedRules.Do(func() {
 				m.log.WarnContext(ctx, "a Nested part failed, and its rollback rules let the transaction commit; "+

@@ -194,7 +194,7 @@ func (m *Manager) beginCapped(ctx context.Context, opts Options, longest time.Du
 		exit: func(error) {}, hooks: slices.Concat(m.cfg.Hooks, opts.Hooks),
 	}
 	if err := m.begin(ctx, t, keepAlive); err != nil {
-		err = fmt.Errorf("begin global transaction %q: %w", opts.Name, err)
+		err = withPointer(fmt.Errorf("begin global transaction %q: %w", opts.Name, err))
 		m.failed(ctx, BeginFailed, t.info(), err)
 		t.complete(ctx, err)
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/apache/dubbo-go-hessian2/java_exception"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
 // providerFilter has no state of its own: dubbo-go shares it between calls.
@@ -103,7 +104,7 @@ func javaException(err error) error {
 	case java_exception.Throwabler, *hessian2.GenericException, hessian2.GenericException:
 		return err
 	}
-	return java_exception.NewRuntimeException(err.Error())
+	return java_exception.NewRuntimeException(errdoc.Strip(err.Error()))
 }
 
 // OnResponse implements filter.Filter.

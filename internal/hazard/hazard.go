@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/internal/clip"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
@@ -71,7 +72,7 @@ func Log(ctx context.Context, h ext.Hazard) { logTo(ctx, clientsFor(ctx, h.XID),
 func Clip(h ext.Hazard) ext.Hazard {
 	const maxXID, maxKey, maxCause, maxName = 300, 300, 1000, 200
 	h.XID = clip.Ellipsis(h.XID, maxXID)
-	h.Cause = clip.Ellipsis(h.Cause, maxCause)
+	h.Cause = clip.Ellipsis(errdoc.Strip(h.Cause), maxCause)
 	h.BusinessKey = clip.Ellipsis(h.BusinessKey, maxKey)
 	h.Service = clip.Ellipsis(h.Service, maxName)
 	h.Call = ext.ShortCallName(h.Call)

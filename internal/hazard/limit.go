@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/redact"
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
@@ -46,7 +47,7 @@ func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h 
 		case ext.HazardUndecided:
 			message = "hazard: a statement has answered from a row whose holder may still roll back"
 		}
-		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", h.Kind.RemedyFor(client), "count", n}, attrs...)
+		line := append([]any{"kind", h.Kind, "xid", h.XID, "cause", redact.Text(h.Cause), "remedy", loggedRemedy(h.Kind, client), "count", n}, attrs...)
 		for _, fact := range [][2]string{{"business_key", h.BusinessKey}, {"service", h.Service}, {"call", h.Call}, {"table", h.Table}} {
 			if fact[1] != "" {
 				line = append(line, fact[0], fact[1])
@@ -54,6 +55,15 @@ func (l *Limiter) LogFor(ctx context.Context, to *slog.Logger, now time.Time, h 
 		}
 		to.WarnContext(ctx, message, line...)
 	}
+}
+
+// loggedRemedy returns the remedy for a log line, with a pointer to the error reference.
+func loggedRemedy(kind ext.HazardKind, client ext.ClientKind) string {
+	remedy := kind.RemedyFor(client)
+	if remedy == "" { // an unknown kind has no entry
+		return ""
+	}
+	return errdoc.Hazard(string(kind)).Text(remedy)
 }
 
 func (l *Limiter) admit(now time.Time, h Counted) (count int) {

@@ -71,7 +71,7 @@ func (c *UnverifiedCall) log(ctx context.Context, to []*Client) {
 	for logger := range loggers {
 		logger.WarnContext(ctx, "a call in a transaction has succeeded without a receipt, so the called service may lack Qiao's middleware; "+
 			"further calls of this route are not logged", "warning", ext.HazardUnverifiedCall, "xid", c.xid,
-			"call", redact.Text(ext.ShortCallName(c.name)), "route", redact.Text(c.route), "remedy", ext.HazardUnverifiedCall.Remedy())
+			"call", redact.Text(ext.ShortCallName(c.name)), "route", redact.Text(c.route), "remedy", loggedRemedy(ext.HazardUnverifiedCall, ext.ClientGo))
 	}
 }
 

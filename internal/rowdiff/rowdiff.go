@@ -12,6 +12,8 @@ import (
 	"strings"
 	"unicode"
 	"unicode/utf16"
+
+	"github.com/qiao-tx/qiao/internal/errdoc"
 )
 
 // Differences are the rows of one branch that were changed outside global transactions.
@@ -98,10 +100,11 @@ func (e *Error) Unwrap() error { return e.Err }
 
 // Message returns the text of err for the coordinator, with the report if err has one.
 func Message(err error) string {
+	text := errdoc.Strip(err.Error())
 	if e, ok := errors.AsType[*Error](err); ok {
-		return Join(err.Error(), encode(e.Differences))
+		return Join(text, encode(e.Differences))
 	}
-	return err.Error()
+	return text
 }
 
 // Size returns how many bytes the row adds to an encoded report.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/phasetwo"
 	"github.com/qiao-tx/qiao/saga/expression"
 	"github.com/qiao-tx/qiao/saga/javaerror"
@@ -66,7 +67,7 @@ const (
 
 // FailureOf classifies an error of a service.
 func (d *Driver) FailureOf(err error) *machine.Failure {
-	f := &machine.Failure{Message: err.Error()}
+	f := &machine.Failure{Message: errdoc.Strip(err.Error())}
 	var known *machine.Failure
 	var exception *Exception
 	var thrown *expression.Thrown

@@ -23,7 +23,8 @@ func (t *tally) setPackages(rows []Package) {
 // mayImport lists what a package may import: the packages above it, and theirs.
 func (t *tally) mayImport(row Package) map[string]bool {
 	allowed := map[string]bool{
-		"internal/backoff": true, "internal/clip": true, "internal/placeholder": true, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
+		"internal/backoff": true, "internal/clip": true, "internal/errdoc": true,
+		"internal/placeholder": true, "internal/redact": true, "internal/sqlerr": true, "internal/sleep": !row.Pure,
 	}
 	var add func(names []string)
 	add = func(names []string) {

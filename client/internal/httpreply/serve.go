@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/client/carry"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/hazard"
 	"github.com/qiao-tx/qiao/internal/inflight"
 	"github.com/qiao-tx/qiao/internal/preset"
@@ -50,7 +51,7 @@ func Serve(base http.ResponseWriter, r *http.Request, in *carry.Incoming, next h
 	case failed:
 		clear(base.Header())
 		maps.Copy(base.Header(), before)
-		http.Error(base, err.Error(), http.StatusInternalServerError)
+		http.Error(base, errdoc.Strip(err.Error()), http.StatusInternalServerError)
 	case w.status == 0: // outer middleware may still write the reply, as Echo does with errors
 		setReceipt(base.Header(), carry.KeyReceipt, receipt)
 	default:

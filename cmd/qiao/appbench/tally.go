@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/qiao-tx/qiao/datasource"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/tm"
 )
@@ -62,7 +63,7 @@ func (t *tally) record(o Order, began time.Time, err error) {
 		if i := slices.IndexFunc(r.Failures, func(f Failure) bool { return f.Cause == cause }); i >= 0 {
 			r.Failures[i].Count++
 		} else {
-			r.Failures = append(r.Failures, Failure{Cause: cause, Count: 1, Example: err.Error()})
+			r.Failures = append(r.Failures, Failure{Cause: cause, Count: 1, Example: errdoc.Strip(err.Error())})
 		}
 	}
 }

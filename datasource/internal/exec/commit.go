@@ -19,7 +19,7 @@ import (
 func (t *Tx) Commit(ctx context.Context) (err error) {
 	t.op.AbortsWith(nil) // the outcome is open from here on
 	defer func() {
-		err = wrap.BlameContext(ctx, err)
+		err = withPointer(wrap.BlameContext(ctx, err))
 		t.op.Done(err)
 	}()
 	defer t.end()

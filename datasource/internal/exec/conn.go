@@ -55,14 +55,14 @@ func (c *Conn) Enter(ctx context.Context, query string) (Scope, error) {
 			c.tx.runsUnseen()
 		}
 	}
-	return scope, err
+	return scope, withPointer(err)
 }
 
 // Prepare must precede the preparing of a text. It returns nil in an unprotected scope, where the text is not parsed.
 func (c *Conn) Prepare(ctx context.Context, query string) (*sqlparse.Statement, error) {
 	scope, err := c.scopeOf(ctx, query)
 	if err != nil || !scope.Protected() {
-		return nil, err
+		return nil, withPointer(err)
 	}
 	if err := c.session.Flush(ctx); err != nil { // a pooler keeps a statement within a transaction only
 		return nil, err

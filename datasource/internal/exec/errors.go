@@ -12,12 +12,40 @@ import (
 	"github.com/qiao-tx/qiao/datasource/meta"
 	"github.com/qiao-tx/qiao/datasource/sqlparse"
 	"github.com/qiao-tx/qiao/datasource/wrap"
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/sqlerr"
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// advise adds a way out to the refusal of a statement, if there is one. query may be empty.
+// entries are the entries of the error reference that the errors of statements point to.
+var entries = errdoc.Table{
+	{Sentinel: rm.ErrDeadlock, Entry: errdoc.Deadlock},
+	{Sentinel: rm.ErrLockConflict, Entry: errdoc.LockConflict},
+	{Sentinel: rm.ErrNotActive, Entry: errdoc.NotActive},
+	{Sentinel: rm.ErrUnavailable, Entry: errdoc.Unavailable},
+	{Sentinel: dialect.ErrNoUndoTable, Entry: errdoc.NoUndoTable},
+	{Sentinel: meta.ErrNoPrimaryKey, Entry: errdoc.NoPrimaryKey},
+	{Sentinel: plan.ErrPrimaryKeyChanged, Entry: errdoc.PrimaryKeyChanged},
+	{Sentinel: sqlparse.ErrUnsupported, Entry: errdoc.Unsupported},
+	{Sentinel: wrap.ErrMismatch, Entry: errdoc.ContextMismatch},
+}
+
+// withPointer ends an error with a pointer to the error reference.
+func withPointer(err error) error {
+	switch err.(type) {
+	case *rm.LockConflict, *rm.Unavailable: // programs may assert these types
+		return err
+	}
+	return entries.Wrap(err)
+}
+
+// advise completes the error of a statement for the application. query may be empty.
 func (c *Conn) advise(ctx context.Context, query string, err error) error {
+	return withPointer(c.addWayOut(ctx, query, err))
+}
+
+// addWayOut adds a way out to the refusal of a statement, if there is one.
+func (c *Conn) addWayOut(ctx context.Context, query string, err error) error {
 	if !sqlerr.IsAny(err, sqlparse.ErrUnsupported, sqlparse.ErrSyntax, plan.ErrPrimaryKeyChanged,
 		meta.ErrNoPrimaryKey, meta.ErrNotATable, image.ErrUnlockable) || isInvalid(err) {
 		return err

@@ -1,10 +1,22 @@
-// Package barrier is for participants that are only HTTP or gRPC: they have no
-// connection to a coordinator, and are called by a service that has one, through
-// package rm/tcc/remote.
+// Package barrier protects a plain HTTP or gRPC service that takes part in TCC (try, confirm, cancel). Such a service
+// has no connection to the coordinator. Another service calls it through package rm/tcc/remote, and the calls may be
+// repeated, missing or late. With a barrier, each operation takes effect at most once.
 //
-// [Handler] serves an action over HTTP. In other servers, read the [Barrier] with [FromHeader] or [FromMetadata]
-// and call [Barrier.Do]. Each operation then takes effect at most once, even if calls are repeated, missing or
-// late. The database needs the table of package fence. Programs in other languages can read the same headers.
+// The service's database needs the table of package fence. [Handler] serves all three operations over HTTP:
+//
+//	http.Handle("/stock", barrier.Handler(f, func(tx *sql.Tx, b barrier.Barrier, r *http.Request) error {
+//		switch b.Op {
+//		case barrier.Try:
+//			return reserve(tx, r)
+//		case barrier.Confirm:
+//			return confirm(tx, r)
+//		default:
+//			return cancel(tx, r)
+//		}
+//	}))
+//
+// In other servers, read the [Barrier] with [FromHeader] or [FromMetadata], and call [Barrier.Do]. Programs in other
+// languages can read the same headers.
 package barrier
 
 import (
@@ -16,6 +28,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/protocol"
 	"github.com/qiao-tx/qiao/rm"
 	"github.com/qiao-tx/qiao/rm/tcc/fence"
@@ -156,9 +169,9 @@ func Handler(f *fence.Fence, fn func(tx *sql.Tx, b Barrier, r *http.Request) err
 		case err == nil:
 			w.WriteHeader(http.StatusNoContent)
 		case Never(err):
-			http.Error(w, err.Error(), http.StatusConflict)
+			http.Error(w, errdoc.Strip(err.Error()), http.StatusConflict)
 		default:
-			http.Error(w, err.Error(), http.StatusInternalServerError)
+			http.Error(w, errdoc.Strip(err.Error()), http.StatusInternalServerError)
 		}
 	})
 }
