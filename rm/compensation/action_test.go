@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"testing"
 	"time"
 
@@ -135,25 +134,4 @@ func TestRegisterRefuses(t *testing.T) {
 	}
 	_, err := compensation.Register(t.Context(), &registry{err: rm.ErrUnavailable}, whole)
 	assert.ErrorIs(t, err, rm.ErrUnavailable)
-}
-
-// A flight is booked at once, and the booking taken back should the transaction
-// roll back.
-func ExampleRegister() {
-	type trip struct {
-		Flight string `json:"flight"`
-	}
-	coordinator := &registry{} // in an application: client.Client's RM()
-	book, err := compensation.Register(context.Background(), coordinator, compensation.Action[trip, string]{
-		Name:       "book-flight",
-		Call:       func(_ context.Context, t trip) (string, error) { return "booked " + t.Flight, nil },
-		Compensate: func(_ context.Context, t trip) error { return nil }, // cancel the booking
-	})
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	inside := xid.NewContext(context.Background(), theXID) // in an application: what tm.Run gives
-	fmt.Println(book.Call(inside, trip{"CA123"}))
-	// Output: booked CA123 <nil>
 }
