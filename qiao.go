@@ -35,7 +35,25 @@ type App struct {
 	routes    hazard.Routes
 }
 
-// Config holds the connection's settings, such as TLS, a token or service discovery.
+// Config holds the settings of [ConnectWith]. It needs ApplicationID, and either Addresses or Resolver. These are the
+// fields that most programs use:
+//
+//   - ApplicationID names the service. It must be the same in all replicas, which then finish each other's work after a
+//     crash.
+//   - Addresses lists the host:port of each coordinator node.
+//   - Resolver finds the nodes in a registry instead. See [github.com/qiao-tx/qiao/client/naming].
+//   - Group is Seata's transaction service group, which may be mapped to a cluster of coordinators. Default
+//     "default_tx_group".
+//   - TLS, if it is not nil, encrypts the connections.
+//   - Token returns the secret that authenticates the service. See [client.TokenFile] and [client.TokenVariable].
+//   - TM holds settings for all transactions, such as TM.Timeout (default 60 s), TM.Hooks and TM.OnFailure.
+//   - TMTimeout limits a request to begin, commit or roll back, including its retries. Default 30 s.
+//   - RMTimeout limits a request about a branch, such as its registration. Default 15 s.
+//   - Without turns single safeguards off, as in Without: client.StrictWrites. By default, all safeguards of preset 2
+//     are on.
+//   - Logger receives connection changes and warnings. Default [slog.Default].
+//
+// Leave Preset and DoNotWait out, because ConnectWith sets them. [client.Config] describes every field.
 type Config = client.Config
 
 // Connect creates an App. The name identifies the service, and must be the same in all its replicas. Each address is

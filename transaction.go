@@ -19,7 +19,21 @@ var (
 	ErrOutcomeUnknown = tm.ErrOutcomeUnknown
 )
 
-// Options holds a transaction's settings, such as its timeout and its number of retries.
+// Options holds the settings of [App.RunWith]. All fields are optional. These are the fields that most programs use:
+//
+//   - Name appears in the console and in logs. Default "default".
+//   - Timeout is the time after which the coordinator rolls the transaction back. Default: Config.TM.Timeout, or else
+//     60 s.
+//   - Retries is how often the function may run again, each time in a new transaction. Default 0. Anything that the
+//     function does outside of the transaction is repeated.
+//   - RetryFor selects the errors that are retried. Default: [ErrLockConflict] and [tm.ErrMismatch].
+//   - RetryDelay is the mean delay before the first retry. It doubles up to six times. Default 20 ms.
+//   - BusinessKey is your own name for the transaction, such as an order number, by which operators can find it.
+//   - Propagation says what happens if the context already carries a transaction. The default, [tm.Required], joins
+//     that transaction. [tm.RequiresNew] begins a separate one.
+//   - NoRollbackFor selects errors of the function that still commit. By default, every error rolls back.
+//
+// [tm.Options] describes every field.
 type Options = tm.Options
 
 // Run calls fn in a global transaction. It commits if fn returns nil. It rolls back, in every database and service, if

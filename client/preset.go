@@ -8,7 +8,9 @@ import (
 	"github.com/qiao-tx/qiao/protocol/ext"
 )
 
-// Safeguard is a safe default of a preset, or several of them joined with |. See Config.Preset.
+// Safeguard is one safe default of a preset, such as [StrictWrites], or several of them joined with |. Config.Preset
+// turns a numbered set of safeguards on, and Config.Without turns single safeguards off again. The method Has(others)
+// reports whether a value includes any of the others.
 type Safeguard = preset.Safeguard
 
 // The safeguards. Preset 1 has all but CommittedReads, FailFast, OneCoordinator, KeptUndoRecords, SettledSagas,

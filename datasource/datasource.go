@@ -1,20 +1,33 @@
-// Package datasource opens SQL databases that take part in global transactions.
+// Package datasource opens SQL databases that take part in global transactions. The result is an ordinary *sql.DB,
+// which ORMs can use. When a global transaction rolls back, its changes in that database are undone.
 //
-// Use [Open] in place of sql.Open. It returns an ordinary *sql.DB, which ORMs can use. [Wrap] does the same for a
-// driver.Connector, and [Register] for frameworks that call sql.Open themselves.
+// The root package's App.OpenDB calls this package for you. To use it directly, start with one of these functions:
 //
-// The default mode, [AT], records changed rows in order to restore them, and needs the tables of [CreateUndoTable].
-// [XA] uses the database's own two-phase commit.
+//   - [Open] replaces sql.Open. Its example shows a rollback.
+//   - [Wrap] does the same for a driver.Connector.
+//   - [Register] is for frameworks that call sql.Open themselves.
 //
-// Pass the transaction's context to every statement, or to BeginTx. Work without that context is not part of the
-// global transaction and is not rolled back with it. Config.Strict finds such writes.
+// With a client c from client.Open:
+//
+//	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: dsn})
+//
+// Pass the transaction's context to every statement, or to BeginTx. Work without that context is not part of the global
+// transaction, and is not rolled back with it. Config.Strict finds such writes, and under a preset it refuses them by
+// default.
+//
+// # Modes
+//
+// The default mode, [AT] (automatic transaction), commits each change locally and saves the rows' previous values, so
+// that a rollback can restore them. It needs the tables that [CreateUndoTable] creates. The mode [XA] uses the
+// database's own two-phase commit instead.
 //
 // # Drivers
 //
 // This package imports github.com/go-sql-driver/mysql, which registers the driver "mysql". Import any other driver
 // yourself, such as github.com/jackc/pgx/v5/stdlib or modernc.org/sqlite.
 //
-// A program that uses neither MySQL nor MariaDB can leave out their large parser with the build tag qiao_no_mysql_parser.
+// A program that uses neither MySQL nor MariaDB can leave out their large parser with the build tag
+// qiao_no_mysql_parser.
 package datasource
 
 import (
@@ -42,7 +55,9 @@ import (
 	"github.com/qiao-tx/qiao/rm"
 )
 
-// Dialect is the SQL of a database: MySQL, SQLite or PostgreSQL.
+// Dialect is a kind of database: [MySQL] (which includes MariaDB), [PostgreSQL] or [SQLite]. [DialectOf] returns the
+// dialect for a driver's name. The method Quote(identifier) quotes a name for the dialect, and Placeholder(n) returns
+// the placeholder of the n-th argument, counted from 1.
 type Dialect = schema.Dialect
 
 // Dialects of Config.
@@ -74,7 +89,8 @@ var (
 	// ErrUnsupported means that AT cannot protect a statement, so it was not executed; the error says why and what to
 	// do instead.
 	ErrUnsupported = sqlparse.ErrUnsupported
-	// ErrNoPrimaryKey means that a table has no primary key, which AT needs to identify its rows.
+	// ErrNoPrimaryKey means that AT cannot identify a table's rows, because the table has neither a primary key nor a
+	// unique index on NOT NULL columns.
 	ErrNoPrimaryKey = meta.ErrNoPrimaryKey
 	// ErrMismatch means that a statement's context carries a global transaction that its local transaction is not
 	// part of.
@@ -466,11 +482,16 @@ func PostgreSQLResourceID(dsn string) (string, error) {
 //
 //	tx, err := db.BeginTx(datasource.WithGlobalLocks(ctx), nil)
 //
-// Before the local transaction commits, and before a SELECT … FOR UPDATE returns rows, the coordinator is asked
-// whether a global transaction has changed them and is still open. If so, the call waits for Config.HoldWait (an
-// autocommit statement for Config.LockWait), and then fails with rm.ErrLockConflict; the local transaction is rolled
-// back. Statements that AT cannot protect are refused with ErrUnsupported. Inside of a global transaction, and under
-// XA, the context changes nothing.
+// A write or a SELECT … FOR UPDATE then waits for rows that an open global transaction has changed. It waits up to
+// Config.LockWait (default 3 s), and then fails with rm.ErrLockConflict. In an explicit local transaction,
+// Config.HoldWait replaces that limit if you have set it.
+//
+// Locks that AT cannot foresee, such as those of a plain INSERT, are checked by Commit. With a coordinator that has no
+// lock queue, such as Seata's, Commit checks the locks of all writes. Commit waits up to Config.HoldWait (default
+// 100 ms), and rolls the local transaction back if the conflict remains.
+//
+// Statements that AT cannot protect are refused with ErrUnsupported. Inside of a global transaction, and under XA, the
+// context changes nothing.
 func WithGlobalLocks(ctx context.Context) context.Context { return at.WithGlobalLocks(ctx) }
 
 // WithoutGlobalLocks returns a context for work outside of global transactions that ignores
@@ -485,7 +506,11 @@ func InDoubt(ctx context.Context, db *sql.DB, dialect schema.Dialect) ([]Prepare
 	return xa.InDoubt(ctx, db, dialect)
 }
 
-// PreparedBranch is a branch in doubt.
+// PreparedBranch is an XA branch that the database has prepared, and that has not been committed or rolled back yet.
+// [InDoubt] lists such branches. The fields are:
+//
+//   - XID is the ID of the global transaction, and ID that of the branch.
+//   - Commit and Rollback are the SQL statements with which an operator can finish the branch by hand.
 type PreparedBranch = xa.PreparedBranch
 
 // CreateUndoTable creates the tables that AT needs where they are missing. Open does not, since a service seldom has

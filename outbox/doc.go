@@ -1,22 +1,27 @@
-// Package outbox sends messages to a broker when, and only when, the transactions that
-// wrote them have committed.
+// Package outbox sends a message to a broker if, and only if, the transaction that wrote the message commits. You write
+// the message into a table, the outbox, in the same transaction as your own rows. A relay sends it after the commit.
 //
-// Create the tables with [CreateTables], and call [Open] with a database from datasource.Open. [Outbox.Put] writes
-// messages in the same transaction as your own rows. [StartRelay], in one process or several, passes them to your
-// function that sends to the broker.
+//   - [Open] returns the outbox of a database from datasource.Open. Create its tables first, with [CreateTables].
+//   - [Outbox.Put] writes messages in your transaction.
+//   - [StartRelay] passes committed messages to your function, which sends them to the broker. You can run it in one
+//     process or in several.
 //
-// Delivery is at least once, so consumers must tolerate duplicates, as an [Inbox] does. Messages with the same key
-// are sent in order. A message that keeps failing is set aside: monitor [Outbox.Backlog].
+// The package's example is a complete program. Inside a transaction, you only call Put:
+//
+//	err := out.Put(ctx, tx, outbox.Message{Topic: "orders", Key: "alice", Body: body})
+//
+// Messages with the same key are sent in order. Delivery is at least once, so consumers must tolerate duplicates; an
+// [Inbox] does that for them. A message that keeps failing is set aside, so monitor [Outbox.Backlog].
 //
 // # How it works
 //
-// When a global transaction under AT is over, its undo records have gone: with a commit the
-// resource manager deletes them, with a rollback they go in the same local transaction as
-// the rows that it takes back, messages among them. So a message may leave when no undo
-// record of its transaction is left and the message is still there, read in that order.
-// The relay needs neither a coordinator nor the global locks for this.
+// Under AT (automatic transaction), a global transaction has undo records in the database until it is over. A commit
+// deletes them. A rollback deletes them too, in the same local transaction that removes the transaction's messages and
+// restores its other rows. So the relay first checks that no undo record of a message's transaction is left, and then
+// that the message still exists. If both hold, the transaction has committed. The relay needs neither a coordinator nor
+// global locks for this.
 //
-// A message is sent only after all earlier ones with its key have been: two relays at one
-// time can repeat messages, but consumers that pass over repeated ones see the right order.
-// The lease in qiao_outbox_relay keeps that from happening all the time.
+// A message is sent only after all earlier messages with its key. Two relays that run at the same time can repeat
+// messages, but a consumer that skips duplicates still sees the right order. The lease in the table qiao_outbox_relay
+// normally lets only one relay send.
 package outbox

@@ -1,8 +1,21 @@
-// Package rm is the resource manager's side of a global transaction.
+// Package rm defines the interfaces between the coordinator and resource managers. A resource manager does a service's
+// part of a global transaction, called a branch. It later commits or rolls back that branch at the coordinator's
+// request (phase two).
 //
-// Most programs need only its errors, such as [ErrLockConflict]: packages datasource and rm/tcc provide the usual
-// resources. To write your own, implement [Resource], and register it and its branches with the [Coordinator] that
-// client.Client.RM returns. Phase-two requests may be repeated, and may reach another process than phase one did.
+// Packages datasource and rm/tcc provide the usual resources, so most programs need only this package's errors, such as
+// [ErrLockConflict].
+//
+// To add a new kind of resource, implement [Resource]. Register the resource once, and each branch before you do its
+// work, with the [Coordinator] that client.Client.RM returns:
+//
+//	err := c.RM().RegisterResource(ctx, resource) // when the process starts
+//	…
+//	branchID, err := c.RM().RegisterBranch(ctx, rm.Registration{
+//		XID: xid.FromContext(ctx), Type: resource.BranchType(), ResourceID: resource.ID(),
+//	})
+//
+// Phase-two requests may be repeated, and may reach another process than the one that did the branch's work. So Commit
+// and Rollback must be idempotent, and must not depend on that process's memory.
 package rm
 
 import (
@@ -34,9 +47,14 @@ var (
 	ErrNoTableLocks = errors.New("the coordinator supports only row locks, not table locks")
 )
 
-// Unavailable is the error of a request that no coordinator answered, or none could
-// carry out because their store failed or was full. tm.Unavailable and rm.Unavailable
-// are one type.
+// Unavailable is the error of a request that no coordinator answered, or that none could carry out because its store
+// failed or was full. It matches [ErrUnavailable]. tm.Unavailable and rm.Unavailable are the same type, with these
+// fields:
+//
+//   - Op names the request, such as "begin", "commit" or "register branch".
+//   - SafeToRetry is true if the request was certainly not carried out. If it is false, only the reply may have been
+//     lost.
+//   - Cause is the underlying error.
 type Unavailable = protocol.Unavailable
 
 // Branch is a branch as phase two names it.

@@ -1,18 +1,29 @@
-// Package saga runs sagas: sequences of service calls, each with a compensation that undoes it.
+// Package saga runs sagas. A saga is a sequence of steps, such as calls to services, in which each step has a
+// compensation that undoes it. If the saga fails, the engine runs the compensations in reverse order. Use a saga for a
+// long process, such as an order that waits for its payment.
 //
-// [Open] an [Engine] on a log from [github.com/qiao-tx/qiao/saga/sagalog]. Write a saga as a Go function, with [Code]
-// and [Step], or as a state machine in Seata's JSON language, for [Engine.Define]. When the engine has all its sagas
-// and services, call [Engine.Recover].
+//   - [Open] returns an [Engine]. The engine needs a log from [github.com/qiao-tx/qiao/saga/sagalog], in which it
+//     records each saga's progress.
+//   - [Code] turns a Go function into a saga, and [Step] runs one step of that function. You can also write a saga as a
+//     state machine in Seata's JSON language, and pass it to [Engine.Define].
+//   - [Engine.Recover] continues the sagas that a crash has interrupted. Call it once the engine has all its sagas and
+//     services.
 //
-// A saga needs no coordinator. With one, it is a global transaction: its id is the XID, each step is a branch, and the
-// coordinator retries or rolls back a saga that does not end.
+// The package's example is the shortest complete program. The example of Open keeps the log in a database, and the
+// example of Code waits for a signal.
 //
-// # Caveats
+// A saga needs no coordinator. With a coordinator, each saga is a global transaction: its ID is the XID, and each step
+// is a branch. The coordinator then retries or rolls back a saga that does not end.
 //
-// A step is logged before its service is called, and its result before anything else happens. After a crash, even
-// during a compensation, the engine repeats the calls whose results are not in the log. Services must therefore be
-// idempotent: [FromContext] returns the key that all repetitions of a call share. A compensation may arrive before the
-// call that it undoes, or without it.
+// # Steps must be idempotent
 //
-// Unfinished sagas outlive a deploy. Test new code against them with [Engine.Replay].
+// The engine logs a step before it calls the service, and logs the result before anything else happens. After a crash,
+// even during a compensation, the engine repeats the calls whose results are not in the log. So services must be
+// idempotent. [FromContext] returns the idempotency key, which is the same in all repetitions of a call.
+//
+// A compensation may also arrive before the call that it undoes, or without that call.
+//
+// # Deploying new code
+//
+// Unfinished sagas outlive a deployment. Use [Engine.Replay] to test new code against them first.
 package saga

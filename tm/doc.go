@@ -1,10 +1,15 @@
-// Package tm is the transaction manager: it begins, commits and rolls back global transactions.
+// Package tm is the transaction manager: it begins, commits and rolls back global transactions, which span several
+// databases and services.
 //
-// Get a [Manager] from client.Client.TM. [Manager.Run] runs a function as one transaction, with the time-out and
-// propagation of its [Options]. [Manager.Begin] is for transactions that do not fit into a function.
+// The root package's App.Run calls this package for you. To use its other features, get a [Manager] from
+// client.Client.TM.
 //
-// Only work that uses the function's context belongs to the transaction. An error of Run does not always mean a
-// rollback: after [ErrOutcomeUnknown], call [Manager.Wait] before you run the transaction again.
+//   - [Manager.Run] runs a function as one transaction. [Options] sets its timeout, its retries, and its behaviour
+//     inside another transaction.
+//   - [Manager.Begin] starts a transaction that does not fit into one function.
+//   - [Go] starts a goroutine that the commit waits for.
+//
+// Only work that uses the function's context belongs to the transaction:
 //
 //	err := c.TM().Run(ctx, tm.Options{Name: "place-order"}, func(ctx context.Context) error {
 //		if err := stock.Deduct(ctx, item, 1); err != nil {
@@ -12,4 +17,9 @@
 //		}
 //		return account.Debit(ctx, user, price) // nil commits
 //	})
+//
+// An error from Run does not always mean a rollback. After [ErrOutcomeUnknown], the transaction may have committed, so
+// call [Manager.Wait] to learn the outcome before you run it again.
+//
+// The root package, [github.com/qiao-tx/qiao], has examples of retries, of [Go] and of [AcceptErrors].
 package tm

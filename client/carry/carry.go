@@ -1,24 +1,45 @@
-// Package carry propagates a global transaction with a call, for any RPC framework.
+// Package carry passes a global transaction from a caller to the called service, for any RPC framework. Packages such
+// as client/http and client/grpc are built on it.
 //
-// Most programs need only [Policy], which selects the transactions that a service joins, and pass it to the package
-// of their framework, such as client/http or client/grpc. The rest is for adding a framework.
+// Most programs need only [Policy], which selects the transactions that a service joins. Pass it to the package of your
+// framework. The zero value joins the transactions of every coordinator:
 //
-// A call carries two plain strings, under Seata's keys: TX_XID, the transaction,
-// and TX_BRANCH_TYPE, which is TCC for a call made inside a try and AT otherwise.
-// A third, [KeyCall], asks for a receipt of the callee's work, which the commit compares with the transaction's branches.
-// A package of a framework does this and no more:
+//	server := grpc.NewServer(qiaogrpc.ServerOptions(carry.Policy{})...)
 //
-//   - Calling: begin with [Send], and write the pairs of [Outgoing.Replace] to the request. If its headers are not a map,
-//     first delete those for which [IsKey] holds, so that nothing forwarded competes. Give the outcome to [Outgoing.Done].
-//   - Called: give every key and every value of the message to [Received.Add], call [Policy.Serve], and run the handler
-//     with its context through [Incoming.Run]. If Serve fails, do not call the handler: answer that the request is invalid
-//     (HTTP 400, gRPC INVALID_ARGUMENT), with the error's text. If the framework tells when the caller gives up, call
-//     [Incoming.Watch] before Run.
+// The rest of this package is for adding a framework, with [Send] in the caller and [Policy.Serve] in the called
+// service.
 //
-// [Pairs], [Replace] and [Policy.Join] do the same without receipts, for messages that have no reply.
+// # Headers
 //
-// The context that the handler gets is the call's own, so nothing is to be restored afterwards, whichever goroutine
-// serves the next call. A stream's context is checked once, before its first message, and holds until it ends. See
+// A call carries three plain strings. The first two have the same keys as in Seata:
+//
+//   - TX_XID is the transaction's ID.
+//   - TX_BRANCH_TYPE is TCC for a call that is made inside a TCC try, and otherwise AT.
+//   - [KeyCall] asks for a receipt: a list of the work that the called service has done. The commit compares the
+//     receipts with the transaction's branches, which reveals the work of a repeated or failed call.
+//
+// # Adding a framework
+//
+// In the caller:
+//
+//   - Begin with [Send].
+//   - If the request's headers are not a map, delete those for which [IsKey] is true, so that no forwarded header
+//     competes with the new ones.
+//   - Write the pairs from [Outgoing.Replace] to the request.
+//   - Pass the call's outcome to [Outgoing.Done].
+//
+// In the called service:
+//
+//   - Pass every key and value of the request to [Received.Add], and call [Policy.Serve].
+//   - If Serve fails, do not call the handler. Reply that the request is invalid (HTTP 400, gRPC INVALID_ARGUMENT),
+//     with the error's text.
+//   - If the framework reports when a caller gives up, call [Incoming.Watch].
+//   - Run the handler through [Incoming.Run], with the context from Serve.
+//
+// For messages that have no reply, [Pairs], [Replace] and [Policy.Join] do the same without receipts.
+//
+// Each call gets its own context, so there is nothing to restore afterwards, whichever goroutine serves the next call.
+// A stream's context is checked once, before the first message, and holds until the stream ends. See
 // docs/propagation.md.
 package carry
 

@@ -1,9 +1,16 @@
-// Package centre watches Seata's configuration centres, which hold the settings of many programs.
+// Package centre reads and watches Seata's configuration centres: servers, such as Nacos or Apollo, that hold the
+// settings of many programs in one place.
 //
-// Most programs pass a [Source] to client.FromCentre. They get it from package apollo, or from a registry's package
-// below client/naming, whose connection it shares. A [Follower] applies each change. It keeps the last valid
-// settings, also in a file, while the centre is unreachable, empty or invalid. [Keys] lists what each of Seata's
-// keys sets.
+// Most programs only pass a [Source] to client.FromCentre. Get the Source from package apollo, or from a registry's
+// package below client/naming, where it shares the registry's connection:
+//
+//	cfg, err := client.FromCentre(ctx, registry.Centre(""), qiao.Config{ApplicationID: "orders", Resolver: registry})
+//	…
+//	q, err := qiao.ConnectWith(ctx, cfg)
+//
+// A [Follower] applies each change. While the centre is unreachable, empty or invalid, the Follower keeps the last
+// valid settings, and it also saves them in a file. [Keys] lists Seata's keys, with the setting that each one controls.
+// See docs/centres.md.
 package centre
 
 import (

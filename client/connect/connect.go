@@ -1,5 +1,6 @@
-// Package connect propagates a global transaction over Connect's three protocols (Connect, gRPC and gRPC-Web), in
-// unary calls and streams.
+// Package connect passes a global transaction from one service to another over Connect, so that the called service's
+// changes commit or roll back with the caller's. It supports unary calls and streams, in all three protocols: Connect,
+// gRPC and gRPC-Web.
 //
 // Add [Interceptor] to both clients and handlers:
 //
@@ -7,8 +8,8 @@
 //	path, handler := stockconnect.NewStockHandler(service, interceptors)
 //	client := stockconnect.NewStockClient(http.DefaultClient, url, interceptors)
 //
-// A stream belongs to the transaction that its context carried when it was opened;
-// what client/grpc says of streams holds here.
+// A stream belongs to the transaction that its context carried when it was opened. Read it to its end before the
+// transaction's function returns. The other rules for streams in [github.com/qiao-tx/qiao/client/grpc] apply here too.
 package connect
 
 import (

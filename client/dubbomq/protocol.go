@@ -1,6 +1,14 @@
-// Package dubbomq is a protocol for dubbo-go that sends calls through RocketMQ, for services whose networks share only
-// a broker. Importing it registers the protocol "rocketmq", whose address is that of a name server. The filters of
-// client/dubbo carry the transaction, as with any protocol. See docs/rocketmq.md.
+// Package dubbomq is a protocol for dubbo-go that sends calls through RocketMQ. Use it for services whose networks
+// share only a broker.
+//
+// Importing the package registers the protocol under its [Name], "rocketmq". Give the protocol the address of a
+// RocketMQ name server. A consumer needs both of these options:
+//
+//	conn, err := cli.NewService(&stock, client.WithInterface("shop.Stock"), client.WithFilter(dubbo.ConsumerFilter),
+//		client.WithProtocol("rocketmq"), client.WithURL("rocketmq://mq.internal:9876"))
+//
+// [Topic] returns the topic that an interface's requests use. The filters of client/dubbo carry the global transaction,
+// as with any other protocol. See docs/rocketmq.md.
 package dubbomq
 
 import (

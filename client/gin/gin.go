@@ -1,4 +1,5 @@
-// Package gin carries a global transaction into the handlers of a gin router.
+// Package gin lets the handlers of a gin router join their caller's global transaction, so that their changes commit or
+// roll back with the caller's.
 //
 // Add [Middleware] to the router, before the handlers. To call further services, use the Transport of package
 // client/http.
@@ -7,9 +8,11 @@
 //	router.Use(qiaogin.Middleware(carry.Policy{}))
 //	router.POST("/take", func(c *gin.Context) {
 //		_, err := db.ExecContext(c.Request.Context(), "UPDATE stock …")
+//		…
+//	})
 //
-// Handlers pass c.Request.Context() on. c itself carries the transaction, too, but gin uses it again for
-// other requests, and it does not end when the caller has gone.
+// Pass c.Request.Context() to statements and calls, not c. The *gin.Context carries the transaction too, but gin reuses
+// it for other requests, and it is not cancelled when the caller disconnects.
 package gin
 
 import (

@@ -1,21 +1,25 @@
-// Package grpc carries a global transaction over gRPC, unary calls and streams.
+// Package grpc passes a global transaction from one service to another over gRPC, so that the called service's changes
+// commit or roll back with the caller's. It supports unary calls and streams.
 //
-// Pass [DialOptions] to grpc.NewClient and [ServerOptions] to grpc.NewServer. A handler's context then carries the
-// transaction of its caller.
-//
-// The metadata are those of Java Seata's gRPC interceptors, so that either end may
-// be a Java one: tx_xid and tx_branch_type, lower case as HTTP/2 wants.
+// Pass [DialOptions] to grpc.NewClient, and [ServerOptions] to grpc.NewServer. A handler's context then carries its
+// caller's transaction. [UnaryClient] and [UnaryServer] are the single interceptors, if you build the chain yourself.
 //
 //	conn, err := grpc.NewClient(target, append(qiaogrpc.DialOptions(), grpc.WithTransportCredentials(creds))...)
 //	server := grpc.NewServer(qiaogrpc.ServerOptions(carry.Policy{})...)
 //
-// A stream belongs to the transaction that its context carried when it was opened,
-// from its first message to its last. A stream that breaks in the middle ends its
-// handler's context as always in gRPC, and fails the caller's next Recv: let tm.Run
-// return that error, and what the handler had done is rolled back with the rest.
-// What a handler does after the transaction has ended fails: the coordinator
-// registers no more branches for it. So the caller must have read the stream's end
-// (io.EOF, or CloseAndRecv's answer) before its function returns nil.
+// The metadata keys are tx_xid and tx_branch_type, in lower case as HTTP/2 requires. Seata's Java interceptors use the
+// same keys, so either end may be a Java service.
+//
+// # Streams
+//
+// A stream belongs to the transaction that its context carried when it was opened, from the first message to the last.
+//
+// Read a stream to its end (io.EOF, or the reply of CloseAndRecv) before the transaction's function returns nil. Any
+// work that the handler attempts after the transaction has ended fails, because the coordinator accepts no more
+// branches.
+//
+// If a stream breaks, gRPC cancels the handler's context and fails the caller's next Recv. Return that error from the
+// transaction's function, and the handler's work is rolled back with the rest.
 package grpc
 
 import (

@@ -1,12 +1,18 @@
-// Package http propagates a global transaction over net/http.
+// Package http passes a global transaction from one service to another over net/http, so that the called service's
+// changes commit or roll back with the caller's. The root package's App.Transport and App.Middleware use this package.
 //
-// In the calling service, give the http.Client a [Transport], and create each request with the transaction's
-// context. In the called service, wrap the handler with [Middleware], and pass the request's context to each
-// statement. The middleware trusts the XID that it receives, so do not expose it to untrusted callers.
+// In the calling service, give the http.Client a [Transport], and create each request with the transaction's context.
+// In the called service, wrap the handler with [Middleware], and pass the request's context to each statement. [Config]
+// selects the transactions that the middleware joins.
 //
-// The headers are Seata's TX_XID and TX_BRANCH_TYPE, so Java services join as
-// well. Some proxies drop headers with an underscore unless told otherwise (nginx:
-// underscores_in_headers on; Envoy: headers_with_underscores_action ALLOW).
+//	web := &http.Client{Transport: &qiaohttp.Transport{}}
+//	server := &http.Server{Handler: qiaohttp.Middleware(mux, qiaohttp.Config{})}
+//
+// The middleware trusts the transaction ID that it receives, so do not expose it to untrusted callers.
+//
+// The headers are Seata's TX_XID and TX_BRANCH_TYPE, so Java services join as well. Some proxies drop headers that
+// contain an underscore. In nginx, set "underscores_in_headers on". In Envoy, set headers_with_underscores_action to
+// ALLOW.
 package http
 
 import (
@@ -115,7 +121,16 @@ func (t *Transport) base() nethttp.RoundTripper {
 	return t.Base
 }
 
-// Config selects the transactions that a Middleware joins.
+// Config selects the transactions that a [Middleware] joins. The zero value joins the transactions of every
+// coordinator, and refuses a request that cannot join its transaction. The fields are:
+//
+//   - Coordinators lists the coordinators whose transactions may be joined, each as the host:port that it advertises.
+//     Default: any coordinator.
+//   - IgnoreMalformed handles a request outside of any transaction if its XID is malformed, ambiguous or from another
+//     coordinator. By default such a request is refused, because the caller believes that the work belongs to its
+//     transaction.
+//   - JoinWithoutXID joins by the header Qiao-Call if a proxy has dropped TX_XID. Set it only if every gateway removes
+//     Qiao-Call from outside requests.
 type Config = carry.Policy
 
 // Middleware returns a handler that calls next with a context in the transaction of the request's headers, which it

@@ -1,10 +1,16 @@
-// Package naming is service discovery for transaction coordinators.
+// Package naming is service discovery for coordinators: it lets a client find the coordinator's nodes in a registry,
+// instead of having their addresses in its settings.
 //
-// A client finds the nodes with the [Resolver] in its Config. The packages below this one have a Resolver for each
-// registry. [NewStatic] returns a fixed list. [Remember] caches another Resolver's result in a file, so that a
-// service can start while its registry is down.
+// A client finds the nodes with the [Resolver] in its Config. The packages below this one provide a Resolver for each
+// registry, such as etcd or Nacos. [NewStatic] returns a Resolver for a fixed list. [Remember] caches another
+// Resolver's result in a file, so that a service can start while its registry is down:
 //
-// To add a registry, implement [Watcher] and [Announcer], and test them with package namingtest.
+//	q, err := qiao.ConnectWith(ctx, qiao.Config{
+//		ApplicationID: "orders",
+//		Resolver:      naming.Remember(registry, "/var/lib/orders/coordinator-nodes"),
+//	})
+//
+// To add a registry, implement [Watcher] and [Announcer], and test them with package namingtest. See docs/discovery.md.
 package naming
 
 import (

@@ -1,8 +1,9 @@
-// Package rocketmq sends messages of RocketMQ that belong to a global transaction.
+// Package rocketmq sends RocketMQ messages as part of a global transaction. The broker stores a message at once,
+// delivers it if the transaction commits, and drops it if the transaction rolls back. For other brokers, use package
+// outbox.
 //
-// Call [NewProducer] once for each producer group. [Producer.Send] makes a message a branch: the broker stores it
-// at once, delivers it if the transaction commits, and drops it if it rolls back. Consumers call [Context] for each
-// message, and must tolerate duplicates.
+// Call [NewProducer] once for each producer group, and [Producer.Send] inside a transaction. Consumers call [Context]
+// for each message, and must tolerate duplicates.
 //
 //	producer, err := rocketmq.NewProducer(ctx, c, rocketmq.Config{
 //		NameServers: []string{"10.0.0.7:9876"}, Group: "orders",
@@ -14,18 +15,26 @@
 //		return err
 //	})
 //
-// # How a message ends
+// # How the decision reaches the broker
 //
-// The broker keeps a half message, which no consumer sees, until it is told what becomes of
-// it. The branch has what is needed to tell it, as Java Seata's TCCRocketMQ writes it, and
-// the coordinator keeps the branch until the broker has acknowledged the decision. So the
-// decision outlives the sender and any pause of broker or coordinator. It is carried out here for
-// messages of Java processes, too; docs/rocketmq.md says why Java is to be kept from the reverse.
+// Send stores a half message, which no consumer sees until the broker is told to commit it. Send also registers a
+// branch with the coordinator. The branch holds the data that is needed to tell the broker, in the format of Seata's
+// Java class TCCRocketMQ. The coordinator keeps the branch until the broker has acknowledged the decision. So the
+// decision survives a crash of the sender, and any pause of the broker or the coordinator.
 //
-// A broker that has heard nothing for a while writes the half message anew and asks any producer of the group about
-// the copy, every 30 seconds and 15 times by default. The decision about the original does not end the copy. A broker
-// also asks if it has lost a commit: it acknowledges one before its disk or a replica has it. The two check-backs
-// look the same, so CheckLocalTransaction answers "commit" once the transaction has decided to commit, at the price
-// of a duplicate, and "drop" only after a decision to roll back. Otherwise it says that it does not know. Such a copy
-// is dropped after the last check-back, and the original can still be committed after that.
+// This package also carries out the decisions for messages of Java processes. docs/rocketmq.md explains why Java must
+// not do the same for messages of Go processes.
+//
+// # Why a message can arrive twice
+//
+// A broker asks a producer of the group about a message (a check-back) in two cases:
+//
+//   - It has had no decision for a while. It then writes a copy of the half message, and asks about the copy, by
+//     default every 30 seconds and 15 times. The decision about the original does not apply to the copy.
+//   - It has lost a commit. A broker acknowledges a commit before its disk or a replica has it.
+//
+// The two check-backs look the same. So once the transaction has decided to commit, CheckLocalTransaction answers
+// "commit", at the price of a duplicate. It answers "drop" only after a decision to roll back, and "unknown" in all
+// other cases. The broker drops an undecided copy after the last check-back, but the original can still be committed
+// after that.
 package rocketmq

@@ -1,11 +1,15 @@
-// Package sentinel guards global transactions with Alibaba's Sentinel (sentinel-golang).
+// Package sentinel applies rate limits, concurrency limits and circuit breakers to global transactions, using Alibaba's
+// Sentinel (sentinel-golang).
 //
-// Set a [Guard] in client.Config.TM. It checks Sentinel's rules before a transaction begins, and reports the result
-// afterwards. [Guard.Load] applies rules from the program or from [OpenSergo]; [Guard.Follow] watches rules in a
-// configuration centre.
+// Set a [Guard] in client.Config.TM. The Guard checks Sentinel's rules before a transaction begins, and reports the
+// result to Sentinel afterwards. A refused transaction fails with tm.ErrProtected. There are two ways to give the Guard
+// its rules, and each has an example:
 //
-// Sentinel's resource is the name of the transaction (tm.Options.Name), or "default" if it has none. Its rules and
-// counts belong to the whole process.
+//   - [Guard.Load] applies rules from your program, or from a YAML text that [OpenSergo] has parsed.
+//   - [Guard.Follow] watches rules in a configuration centre.
+//
+// A rule's resource is the name of the transaction (tm.Options.Name), or "default" for a transaction without a name.
+// Sentinel's rules and counts belong to the whole process, not to one Guard.
 package sentinel
 
 import (

@@ -36,6 +36,10 @@ var (
 	ErrDirty = rollback.ErrDirty
 )
 
-// DirtyError is the evidence of a rollback that would have overwritten
-// somebody else's change.
+// DirtyError is the error of a rollback that has stopped, because it would have overwritten somebody else's change. It
+// matches [ErrDirty]. The fields are:
+//
+//   - Difference describes one changed value by its Table, its row's Key (such as "id=5"), its Column, and the Expected
+//     and Found values. Column is empty if the whole row is missing or unexpected.
+//   - Rows has a line for each dirty row, with its values before the global transaction, after it, and now.
 type DirtyError = rollback.DirtyError

@@ -11,8 +11,17 @@ import (
 	"github.com/qiao-tx/qiao/datasource/wrap"
 )
 
-// Explanation describes how a statement would run in a global transaction: its Strategy or Refusal, its Tables, its
-// LockKey and other Locks, and its RoundTrips. The texts are for people, and may change.
+// Explanation describes how a statement would run in a global transaction. Its texts are for people, and may change.
+// The fields are:
+//
+//   - Refusal says why AT would not run the statement, and what to do instead. If it is set, the other fields are
+//     empty.
+//   - Strategy names AT's plan for the statement, and Notes has further remarks.
+//   - Tables lists the tables whose rows the statement changes or locks.
+//   - LockKey has the global locks that are known in advance, and Locks describes the other locks.
+//   - RoundTrips lists the round trips to the database, for a single row in autocommit mode.
+//   - Counters is the declaration that Config.Counters needs for the statement to share its rows. CounterCondition says
+//     when that declaration is safe.
 type Explanation = exec.Explanation
 
 // Explain plans a statement without running it. It needs neither a coordinator nor the undo table, and closes the
@@ -39,7 +48,8 @@ func Explain(ctx context.Context, inner driver.Connector, cfg Config, query stri
 	return e, errors.Join(err, c.Close())
 }
 
-// CascadeRefusal names a Table that AT cannot protect from a cascade, and has the refusal as Err.
+// CascadeRefusal says why AT refuses a change that a foreign key would carry on to another table. Its field Table names
+// that table, and its field Err is the refusal.
 type CascadeRefusal = plan.CascadeRefusal
 
 // CascadeRefusals lists the tables whose rows make AT refuse an update of some columns of a table, or, if updated is

@@ -22,7 +22,8 @@ import (
 var (
 	// ErrNoTable means that the database has no such table.
 	ErrNoTable = sqlerr.ErrNoTable
-	// ErrNoPrimaryKey means that a table has no primary key, which AT needs to identify its rows.
+	// ErrNoPrimaryKey means that AT cannot identify a table's rows, because the table has neither a primary key nor a
+	// unique index on NOT NULL columns.
 	ErrNoPrimaryKey = errors.New("the table has no primary key")
 	// ErrNotATable means that the name is that of a view, a sequence, a virtual or a temporary table, or of one whose
 	// rows are in other tables: AT cannot restore them.

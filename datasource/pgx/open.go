@@ -1,11 +1,15 @@
-// Package qiaopgx is a PostgreSQL pool with pgx's own methods that takes part in global transactions under AT.
+// Package qiaopgx provides a PostgreSQL pool that has pgx's own methods, and takes part in global transactions under AT
+// (automatic transaction). Use it instead of package datasource if your code calls pgx directly. Code that sqlc
+// generates for pgx/v5 accepts the [Pool] and its transactions.
 //
-// Use [Open] in place of pgxpool.New, and [OpenWithConfig] in place of pgxpool.NewWithConfig. Code that sqlc generates
-// for pgx/v5 accepts the [Pool] and its transactions. Settings, contexts and errors are those of package datasource.
+// [Open] replaces pgxpool.New, and [OpenWithConfig] replaces pgxpool.NewWithConfig. The settings, contexts and errors
+// are the same as in package datasource:
 //
-// Outside of global transactions, calls go to pgx as they are. Inside of one, CopyFrom runs as INSERTs, and what AT could
-// not undo fails with datasource.ErrUnsupported: large objects, [Conn.Raw], and a transaction that has sent anything on
-// the result of its Conn method.
+//	pool, err := qiaopgx.Open(ctx, c.RM(), datasource.Config{DSN: "postgres://app@db.internal/shop"})
+//
+// Outside of a global transaction, calls go to pgx unchanged. Inside a global transaction, CopyFrom runs as INSERT
+// statements, and work that AT could not undo fails with datasource.ErrUnsupported. That applies to large objects, to
+// [Conn.Raw], and to a pgx.Tx that has sent anything through the result of its Conn method.
 package qiaopgx
 
 import (

@@ -1,7 +1,10 @@
-// Package schema describes tables and columns as AT needs them.
+// Package schema describes SQL dialects, tables and columns for AT (automatic transaction), the mode that restores
+// changed rows on a rollback. [Table] and [Column] are plain values, which AT reads from the database's catalogue.
 //
-// Programs need only [Dialect], which package datasource has under the same name. [Table] and [Column] are plain
-// values, read from a database's catalogue.
+// Applications need only [Dialect], which says which kind of database a function works on. Package datasource has the
+// type and its values under the same names.
+//
+//	ddl, err := datasource.UndoTableDDL(schema.PostgreSQL)
 package schema
 
 import (

@@ -1,8 +1,15 @@
-// Package xa implements XA mode, which uses the two-phase commit of MySQL, MariaDB or PostgreSQL.
+// Package xa implements XA, the mode that uses the two-phase commit of MySQL, MariaDB or PostgreSQL.
 //
-// Most programs use it through datasource.Open, with the mode XA. [Open] wraps a driver's connector, so that each
-// local transaction in a global one becomes a branch that the database prepares. [InDoubt] lists prepared branches.
+// Each local transaction inside a global transaction becomes a branch, which the database prepares: it stores the
+// changes, but does not commit them yet. When the global transaction ends, the database commits the branch or rolls it
+// back.
 //
-// A branch holds its locks until the global transaction ends, also against later branches of that transaction: see
-// [ErrSelfDeadlock] and docs/xa.md.
+// Most programs use XA through package datasource:
+//
+//	db, err := datasource.Open(ctx, c.RM(), datasource.Config{Driver: "mysql", DSN: dsn, Mode: datasource.XA})
+//
+// Here, [Open] wraps a driver's connector with the settings of a [Config], and [InDoubt] lists the prepared branches.
+//
+// A branch holds its database locks until the global transaction ends. They also block later branches of the same
+// transaction, which fail with [ErrSelfDeadlock]. So change each row in one local transaction only. See docs/xa.md.
 package xa

@@ -1,11 +1,17 @@
-// Package xid carries the id of a global transaction, its XID, in a context.
+// Package xid stores the ID of a global transaction, its XID, in a context. The rest of the SDK reads the XID from the
+// context to find out which transaction a statement or call belongs to.
 //
-// [FromContext] returns the XID, or "" outside a global transaction. [NewContext] joins a transaction whose XID came
-// from elsewhere; with an empty XID it leaves the current one. [Key] names the header in which an XID travels between
-// services.
+//   - [FromContext] returns the XID, or "" outside of a global transaction.
+//   - [NewContext] joins a transaction whose XID came from elsewhere. It does not check that the transaction exists.
+//     With an empty XID, it leaves the current transaction.
+//   - [Key] is the name of the header in which an XID travels between services.
 //
-// To propagate a transaction over HTTP or RPC, prefer the filters below package client, or client/carry: they also pass
-// on the branch type. NewContext does not check that the transaction exists.
+// For example, add the XID to your log, so that you can look the transaction up in the console:
+//
+//	slog.InfoContext(ctx, "order placed", "xid", xid.FromContext(ctx))
+//
+// To pass a transaction to another service, prefer client/http, client/grpc or client/carry to copying the XID
+// yourself. Those packages also pass on the branch type.
 package xid
 
 import (

@@ -15,7 +15,13 @@ import (
 // ever compensate it.
 var ErrNoTransaction = action.ErrNoTransaction
 
-// Retry says how Compensate is retried; see action.Retry.
+// Retry says how Compensate is retried. With the zero value, the function is called once for each request of the
+// coordinator, and the coordinator repeats its request until the function succeeds. The fields are:
+//
+//   - Attempts is the number of calls for each request of the coordinator. Default 1.
+//   - Wait is the delay after the first failed call. It doubles after each further failure. Default 100 ms.
+//   - GiveUpAfter, if it is not zero, makes a failure [Unretryable] once that much time has passed since the call, by
+//     the hosts' clocks. The coordinator then stops, and an operator must intervene.
 type Retry = action.Retry
 
 // Action is a business call with an argument of type T and a result of type R.

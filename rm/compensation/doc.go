@@ -1,11 +1,14 @@
-// Package compensation makes a branch of a global transaction out of a business
-// call and the function that takes it back: Seata's saga annotation mode
-// (@CompensationBusinessAction).
+// Package compensation adds a compensable call to a global transaction: a call that takes effect at once, together with
+// a function that undoes it. An example is booking a flight, and cancelling the booking. Seata calls this its saga
+// annotation mode (@CompensationBusinessAction).
 //
-// [Register] each [Action] when the process starts, and run it with [Handle.Call] inside a global transaction.
+// Put both functions into an [Action], and [Register] it when the process starts. Then run it with [Handle.Call] inside
+// a global transaction. The example of Register runs a commit and a rollback.
 //
-// The call is final when it returns: others see what it did, and when the transaction commits nothing follows. Only a
-// rollback calls the compensation, which may come more than once, and also for a call that never ran or still runs.
-// Package rm/tcc/fence takes care of that for calls on an SQL database (fence.GuardCall); others must handle it
+// Unlike a TCC try, the call is final when it returns. Others see its effects, and nothing more happens when the
+// transaction commits. Only a rollback calls the compensation.
+//
+// The compensation may be called more than once. It may also be called for a call that never ran, or is still running.
+// For calls on a SQL database, GuardCall of package rm/tcc/fence handles these cases. Other calls must handle them
 // themselves.
 package compensation

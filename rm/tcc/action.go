@@ -16,7 +16,13 @@ import (
 // confirm or cancel it.
 var ErrNoTransaction = action.ErrNoTransaction
 
-// Retry says how Confirm and Cancel are retried; see action.Retry.
+// Retry says how Confirm and Cancel are retried. With the zero value, the function is called once for each request of
+// the coordinator, and the coordinator repeats its request until the function succeeds. The fields are:
+//
+//   - Attempts is the number of calls for each request of the coordinator. Default 1.
+//   - Wait is the delay after the first failed call. It doubles after each further failure. Default 100 ms.
+//   - GiveUpAfter, if it is not zero, makes a failure [Unretryable] once that much time has passed since the try, by
+//     the hosts' clocks. The coordinator then stops, and an operator must intervene.
 type Retry = action.Retry
 
 // Action is a TCC participant with an argument of type T. T must survive

@@ -1,8 +1,15 @@
-// Package grpcservice lets state machines call unary gRPC methods, without generated code.
+// Package grpcservice lets the states of a saga's state machine call unary gRPC methods, without generated code.
 //
-// Put the [Invoker] from [New] into saga.Config.Invokers, under the ServiceType that your states use. A failed call
-// becomes an error that Catch and Retry can name. Calls may be repeated, so services must deduplicate them by
-// [MetadataKey].
+// Create an [Invoker] with [New], and put it into saga.Config.Invokers under the ServiceType that your states use.
+// [Config] maps each ServiceName to a connection:
+//
+//	invoker, err := grpcservice.New(grpcservice.Config{
+//		Connections: map[string]grpc.ClientConnInterface{"shop.v1.Stock": conn},
+//		Descriptors: descriptors,
+//	})
+//
+// A failed call becomes an error, such as "gRPC NotFound", which a state's Catch and Retry can name. Calls may be
+// repeated, so services must recognize duplicates by the idempotency key in the metadata [MetadataKey].
 package grpcservice
 
 import (

@@ -1,8 +1,16 @@
-// Package httpservice lets state machines call HTTP services with JSON bodies.
+// Package httpservice lets the states of a saga's state machine call HTTP services with JSON bodies.
 //
-// Put the [Invoker] from [New] into saga.Config.Invokers, under the ServiceType that your states use. A response other
-// than 2xx becomes an error that Catch and Retry can name. Requests may be repeated, so services must deduplicate them
-// by [HeaderKey].
+// Create an [Invoker] with [New], and put it into saga.Config.Invokers under the ServiceType that your states use.
+// [Config] maps each ServiceName to a URL:
+//
+//	invoker := httpservice.New(httpservice.Config{Services: map[string]string{"stock": "http://stock.internal"}})
+//	engine, err := saga.Open(ctx, saga.Config{
+//		Store: store, Preset: 2, Invokers: map[string]saga.Invoker{"http": invoker},
+//	})
+//
+// A response with a status other than 2xx becomes an error, such as "HTTP 409", which a state's Catch and Retry can
+// name. Requests may be repeated, so services must recognize duplicates by the idempotency key in the header
+// [HeaderKey].
 package httpservice
 
 import (

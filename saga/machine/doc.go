@@ -1,10 +1,22 @@
-// Package machine has the types of a saga's log, and decides what a state machine does next.
+// Package machine defines the types in a saga's log, and decides what a state machine does next. Package saga runs the
+// sagas, and returns three of these types in its results:
 //
-// Applications meet [Status], [Failure] and [Row] in the results of package saga. A store of your own writes a [Batch]
-// and returns a [Log].
+//   - [Status] is the outcome of a saga, of its compensation or of one state.
+//   - [Failure] is the error that ended a saga or a state.
+//   - [Row] is the logged run of one state.
 //
-// An [Execution] is pure: it takes the time and the result of a call, and returns a [Step]. The caller must make the
-// Step's Batch durable before it makes the Calls, so that the log has every call that may have happened. The statuses
-// follow org.apache.seata.saga.engine (StatusDecisionStrategy, ServiceTaskHandlerInterceptor, TaskStateRouter,
+// For example, this code checks the result of saga.Engine.Start:
+//
+//	if s.Status != machine.Succeeded && s.Compensation == machine.Succeeded {
+//		fmt.Println("the saga failed, and was undone")
+//	}
+//
+// If you implement your own sagalog.Store, it writes a [Batch] and returns a [Log].
+//
+// # Design notes
+//
+// An [Execution] does no I/O. It takes the time and the result of a call, and returns a [Step]. The caller must make
+// the Step's Batch durable before it makes the Step's Calls, so that the log has every call that may have happened. The
+// statuses follow org.apache.seata.saga.engine (StatusDecisionStrategy, ServiceTaskHandlerInterceptor, TaskStateRouter,
 // CompensationHolder).
 package machine

@@ -1,12 +1,21 @@
-// Package sagalog stores the log of sagas in MySQL, MariaDB, PostgreSQL or SQLite.
+// Package sagalog stores the log of a saga engine in MySQL, MariaDB, PostgreSQL or SQLite. The log records each saga's
+// progress, so that an engine can continue the saga after a crash.
 //
-// Call [CreateTables], and give the store from [OpenSQL] to saga.Open. Each process needs its own Config.Node, which
-// stays the same after a restart. Close the engine first, then the store, then the database. [SQL.Purge] deletes old
-// sagas. [NewMemory] and [Snapshot] are for tests.
+// Create the tables with [CreateTables], and pass the store from [OpenSQL] to saga.Open:
 //
-// Three tables are Seata's, with the values that its DbAndReportTcStateLogStore writes, so Java and Go engines can
-// continue each other's state machines. Two more, qiao_saga_node and qiao_saga_owner, hold the leases of the processes,
-// which of them runs each saga, and the notices that they leave for each other.
+//	store, err := sagalog.OpenSQL(ctx, sagalog.Config{DB: db, Node: "orders-1"})
+//	…
+//	engine, err := saga.Open(ctx, saga.Config{Store: store, Preset: 2})
+//
+// Each process needs its own Config.Node, which must stay the same after a restart. To shut down, close the engine
+// first, then the store, and then the database. [SQL.Purge] deletes old sagas. [NewMemory] and [Snapshot] are for
+// tests.
+//
+// # Tables
+//
+// Three tables are Seata's, and hold the same values that its DbAndReportTcStateLogStore writes. So Java and Go engines
+// can continue each other's state machines. Qiao adds the tables qiao_saga_node and qiao_saga_owner. They hold the
+// lease of each process, the process that runs each saga, and the notices that processes leave for each other.
 //
 // The package registers the database/sql driver "mysql", unless the program is built with the tag qiao_no_mysql_driver.
 package sagalog

@@ -1,12 +1,14 @@
-// Package servertest runs a transaction coordinator inside a test's own process,
-// as net/http/httptest does with a web server.
+// Package servertest runs a coordinator inside a test's own process, as net/http/httptest does with a web server. It is
+// the production coordinator with an in-memory store, so it loses everything when it stops.
 //
-// It is the production coordinator with an in-memory store, so it loses everything when it stops. Use [Start] in a
-// test, and [NewServer] where there is no [testing.TB]. Package txtest has a coordinator that injects faults.
+// Call [Start] in a test, or [NewServer] where there is no [testing.TB], and connect to the address:
 //
 //	c, err := client.Open(ctx, client.Config{
 //		Addresses: []string{servertest.Start(t)}, ApplicationID: "order-service", Preset: 2,
 //	})
+//
+// [Hazards] returns the signs that one of the test's transactions may not have been atomic. To test your code under
+// injected faults, use package txtest.
 package servertest
 
 import (

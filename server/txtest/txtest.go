@@ -1,9 +1,7 @@
-// Package txtest tests that a flow of your application is atomic: that it has all of its effects, or none.
+// Package txtest tests that an operation of your application, such as placing an order, is atomic: it has either all of
+// its effects or none.
 //
-// It runs the flow without a fault, and then once for each fault that the flow can meet: a forced rollback, a failed
-// branch registration, a lost reply, a slow or repeated call, and a repeated phase two. A run that succeeds must leave the
-// tables as the clean run did, and one that fails must leave them as they were. That finds a forgotten context or middleware,
-// a pool that bypasses Qiao, an ignored error, an incomplete compensation, and work that is done twice.
+// [Start] runs a coordinator inside the test. Describe the operation as a [Flow], and pass it to [Coordinator.Atomic]:
 //
 //	coordinator := txtest.Start(t)
 //	shop := openShop(t, coordinator.Address) // your services, wired as in production
@@ -13,7 +11,13 @@
 //		Run:       func(ctx context.Context) error { return shop.Order(ctx, "tea", 2) },
 //	})
 //
-// See docs/testing.md.
+// Atomic runs the flow once without a fault, and then once for each fault that the flow can meet. The faults are a
+// forced rollback, a failed branch registration, a lost reply, a slow or repeated call, and a repeated phase two (the
+// coordinator's request to commit or roll back a branch).
+//
+// A run that succeeds must leave the same data as the run without a fault. A run that fails must leave the data
+// unchanged. That finds a forgotten context or middleware, a pool that bypasses Qiao, an ignored error, an incomplete
+// compensation, and work that is done twice. See docs/testing.md.
 package txtest
 
 import (

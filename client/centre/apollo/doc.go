@@ -1,8 +1,18 @@
-// Package apollo reads Seata's configuration centre in Apollo (type apollo).
+// Package apollo reads a service's Seata settings from the configuration centre Apollo (Seata's config type apollo).
 //
-// Create an [App] with [New] and pass [App.Centre] to client.FromCentre. Close the App after the client. Each
-// setting is an item of one namespace, as in Java Seata (org.apache.seata.config.apollo.ApolloConfiguration).
+// Create an [App] with [New], and pass the result of [App.Centre] to client.FromCentre. Close the App after the client.
 //
-// Apollo's own Go client, agollo, keeps one configuration for the whole process and brings the readers of seven file
-// formats along; the three requests made here need neither.
+//	app, err := apollo.New(apollo.Config{Servers: []string{"apollo.internal:8080"}})
+//	…
+//	cfg, err := client.FromCentre(ctx, app.Centre(""), client.Config{
+//		Addresses: []string{"10.0.0.1:8091"}, ApplicationID: "orders", Preset: 2,
+//	})
+//
+// Each setting is an item in one Apollo namespace, as in Seata's Java client
+// (org.apache.seata.config.apollo.ApolloConfiguration). See docs/centres.md.
+//
+// # Design notes
+//
+// This package does not use Apollo's own Go client, agollo, which keeps one configuration for the whole process and
+// links the readers of seven file formats. The three requests that this package makes need neither.
 package apollo

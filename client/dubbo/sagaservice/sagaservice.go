@@ -1,9 +1,17 @@
-// Package sagaservice calls the services of sagas over Dubbo, by generic calls:
-// without the interfaces of the providers, which may be Java's or Go's.
+// Package sagaservice lets the states of a saga's state machine call Dubbo services, which may be written in Java or
+// Go. It makes generic calls, so you do not need the providers' interfaces.
 //
-// Call dubbo.Register, create an [Invoker] with [New], and put it into saga.Config.Invokers under the ServiceType
-// that your state machines use. Results become JSON values. Catch, Retry and Status can match an error by the
-// provider's exception class.
+// Call dubbo.Register first. Then create an [Invoker] with [New], and put it into saga.Config.Invokers under the
+// ServiceType that your states use. [Config] says how each service is reached:
+//
+//	invoker := sagaservice.New(sagaservice.Config{
+//		Services: map[string][]client.ReferenceOption{
+//			"shop.Stock": {client.WithURL("dubbo://stock.internal:20000"), client.WithProtocolDubbo()},
+//		},
+//	})
+//
+// Results become JSON values. A state's Catch, Retry and Status can match an error by the class of the provider's
+// exception.
 package sagaservice
 
 import (

@@ -17,7 +17,12 @@ import (
 // DefaultDocument is Java's config.consul.key.
 const DefaultDocument = "seata.properties"
 
-// Centre is the configuration centre that Registry.Centre returns.
+// Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
+// Registry is closed. It has these methods:
+//
+//   - Read(ctx) returns the current settings by key.
+//   - Text(ctx) returns the whole document, or "" if there is none.
+//   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
 // Centre returns Seata's configuration centre in the key/value store of this Consul. document is the key of the document,

@@ -23,7 +23,12 @@ const (
 	maxSettings = 10_000
 )
 
-// Centre is the configuration centre that Registry.Centre returns.
+// Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
+// Registry is closed. It has these methods:
+//
+//   - Read(ctx) returns the current settings by key.
+//   - Text(ctx) returns the whole document, or "" if there is none.
+//   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
 // Centre returns Seata's configuration centre in this etcd, over the same connection. document is the key of the

@@ -1,7 +1,16 @@
-// Package eureka is Seata's registry in Netflix Eureka (type eureka): coordinator nodes are the instances of an
-// application with the name of their cluster.
+// Package eureka finds the coordinator's nodes in Netflix Eureka. The nodes register there, so your services need no
+// list of addresses. This is Seata's registry of type eureka.
 //
-// Create a [Registry] with [New], pass it as client.Config.Resolver, and close it after the client. [FromFile] reads
-// its [Config] from Seata's files. The names are those of Java Seata (EurekaRegistryServiceImpl), so either end can be
-// Java.
+// Create a [Registry] with [New], and pass it as the Resolver of your Config. Close the Registry after the client.
+//
+//	registry, err := eureka.New(eureka.Config{ServiceURLs: []string{"http://eureka.internal:8761/eureka"}})
+//	…
+//	q, err := qiao.ConnectWith(ctx, qiao.Config{ApplicationID: "orders", Resolver: registry})
+//
+// [FromFile] reads the registry's [Config] from Seata's configuration files. See docs/discovery.md.
+//
+// # How nodes are listed
+//
+// Each node is an instance of an application that has the name of the node's cluster. The names are the same as in
+// Seata's Java code (EurekaRegistryServiceImpl), so both the coordinator and the services may be Java.
 package eureka

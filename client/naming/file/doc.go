@@ -1,8 +1,15 @@
-// Package file is Seata's file registry: the coordinator nodes of a transaction
-// service group are in a configuration file that Java services have, too.
+// Package file finds the coordinator's nodes in one of Seata's configuration files, so that Go and Java services can
+// share that file. Seata calls this the registry of type file. The file may be a file.conf, a registry.conf, a
+// .properties file or Spring Boot's application.yml.
 //
-// Pass the result of [New] as client.Config.Resolver, or let client.FromFile do so. It reads the group's cluster
-// (service.vgroupMapping.<group>) and that cluster's nodes (service.<cluster>.grouplist) from file.conf,
-// registry.conf, a .properties file or a Spring Boot application.yml. [NewCentre] uses such a file as a
-// configuration centre.
+// Pass the [Resolver] from [New] as client.Config.Resolver, or let client.FromFile do so. The package's example reads a
+// file.
+//
+// The Resolver looks up two keys. The first maps the service's transaction service group (client.Config.Group) to a
+// cluster, and the second lists that cluster's nodes:
+//
+//	service.vgroupMapping.default_tx_group=default
+//	service.default.grouplist=10.0.0.1:8091,10.0.0.2:8091
+//
+// [NewCentre] uses such a file as a configuration centre, whose changes take effect while the service runs.
 package file

@@ -19,7 +19,12 @@ const DefaultDocument = "seata.properties"
 // codeNoDocument is what Nacos says in errorCode of a document that it does not have.
 const codeNoDocument = 300
 
-// Centre is the configuration centre that Registry.Centre returns.
+// Centre is the configuration centre that [Registry.Centre] returns. Pass it to client.FromCentre. It works until the
+// Registry is closed. It has these methods:
+//
+//   - Read(ctx) returns the current settings by key.
+//   - Text(ctx) returns the whole document, or "" if there is none.
+//   - Watch(ctx, changed) calls changed whenever the settings may have changed, until ctx ends.
 type Centre = centre.Centre
 
 // Centre returns Seata's configuration centre in this Nacos, over the same connection: a document in the Registry's

@@ -1,10 +1,19 @@
-// Package zookeeper is Seata's registry in ZooKeeper (type zk): coordinator nodes list themselves
-// as ephemeral nodes, and clients find them there. Seata's configuration centre (type zk) is there, too:
-// see Registry.Centre.
+// Package zookeeper finds the coordinator's nodes in ZooKeeper. The nodes register there, so your services need no list
+// of addresses. This is Seata's registry of type zk.
 //
-// Create a [Registry] with [New], pass it as client.Config.Resolver, and close it after the client. [FromFile]
-// reads its [Config] from Seata's files. The paths are those of Java Seata
-// (org.apache.seata.discovery.registry.zk.ZookeeperRegisterServiceImpl), so either end can be Java.
+// Create a [Registry] with [New], and pass it as the Resolver of your Config. Close the Registry after the client.
 //
-// A node at 10.0.0.1:8091 of the cluster "default" has the path /registry/zk/default/10.0.0.1:8091.
+//	registry, err := zookeeper.New(zookeeper.Config{Servers: []string{"zk.internal:2181"}})
+//	…
+//	q, err := qiao.ConnectWith(ctx, qiao.Config{ApplicationID: "orders", Resolver: registry})
+//
+// [FromFile] reads the registry's [Config] from Seata's configuration files. [Registry.Centre] returns the
+// configuration centre in the same ZooKeeper, for client.FromCentre. See docs/discovery.md.
+//
+// # How nodes are listed
+//
+// Each node creates an ephemeral znode. For example, a node at 10.0.0.1:8091 in the cluster "default" has the path
+// /registry/zk/default/10.0.0.1:8091. The paths are the same as in Seata's Java code
+// (org.apache.seata.discovery.registry.zk.ZookeeperRegisterServiceImpl), so both the coordinator and the services may
+// be Java.
 package zookeeper

@@ -1,7 +1,15 @@
-// Package fencepgx lets the functions that a fence guards work on a pgx.Tx.
+// Package fencepgx lets you write fenced TCC actions with a pgx.Tx. Package fence, which protects actions from repeated
+// and late calls, otherwise gives your functions a *sql.Tx.
 //
-// Give the result of [OpenDB] to fence.NewPostgreSQL, and wrap each function of a fence.Action in [Phase]. Wherever else
-// the fence or a barrier passes a *sql.Tx, use [Do].
+// Pass the result of [OpenDB] to fence.NewPostgreSQL, and wrap each function of a fence.Action in [Phase]:
+//
+//	f, err := fence.NewPostgreSQL(fencepgx.OpenDB(pool), "")
+//	…
+//	action := fence.Guard(f, fence.Action[Order]{
+//		Name: "reserve", Try: fencepgx.Phase(try), Confirm: fencepgx.Phase(confirm), Cancel: fencepgx.Phase(cancel),
+//	})
+//
+// Wherever else the fence or package barrier passes a *sql.Tx, call [Do] to get the pgx.Tx.
 package fencepgx
 
 import (

@@ -1,10 +1,15 @@
-// Package fenceredis makes TCC actions on Redis safe against repeated, missing and late calls, as package fence does
-// for SQL databases. Create a [Fence] with [New], and pass it to [Register] with three Lua scripts.
+// Package fenceredis protects TCC (try, confirm, cancel) actions on Redis from repeated, missing and late calls, as
+// package fence does for SQL databases.
 //
-// A script and the record of its branch take effect in one atomic step. If the script fails, its writes are taken
-// back. The record lies in the hash slot of the script's first key, so Redis Cluster works too.
+// Create a [Fence] with [New]. Write try, confirm and cancel as the three Lua scripts of an [Action], and pass both to
+// [Register]. The example of Register shows the scripts.
 //
-// Run Redis with maxmemory-policy noeviction. It keeps a phase only as durably as it keeps any other write.
+// The fence keeps a record for each branch, that is, for each use of the action in a global transaction. A script and
+// its record take effect in one atomic step. If the script fails, its writes are undone. The record is in the hash slot
+// of the script's first key, so Redis Cluster works too.
+//
+// Run Redis with maxmemory-policy noeviction, so that it evicts no record. A try, confirm or cancel is only as durable
+// as any other write to your Redis.
 package fenceredis
 
 import (
