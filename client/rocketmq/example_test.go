@@ -7,7 +7,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/consumer"
 	"github.com/apache/rocketmq-client-go/v2/primitive"
 
-	qiao "github.com/qiao-tx/qiao/client"
+	"github.com/qiao-tx/qiao/client"
 	"github.com/qiao-tx/qiao/client/carry"
 	"github.com/qiao-tx/qiao/client/rocketmq"
 	"github.com/qiao-tx/qiao/tm"
@@ -16,7 +16,7 @@ import (
 // A message that consumers see if, and only if, the transaction commits.
 func Example() {
 	ctx := context.Background()
-	c, err := qiao.Open(ctx, qiao.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "order-service"})
+	c, err := client.Open(ctx, client.Config{Addresses: []string{"127.0.0.1:8091"}, ApplicationID: "order-service", Preset: 2})
 	if err != nil {
 		log.Fatal(err)
 	}
