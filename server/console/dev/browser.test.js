@@ -277,7 +277,7 @@ test("an action without an answer may have been taken, and the dialog closes wit
   const dialog = page.getByRole("dialog");
   await dialog.getByLabel("Reason").fill("the database is being repaired");
   await dialog.getByRole("button", { name: "Stop retrying" }).click();
-  await dialog.getByText("The action may have been taken all the same").waitFor();
+  await dialog.getByText("the action may still have been applied").waitFor();
   await page.evaluate("location.hash = '#/locks'");
   await dialog.waitFor({ state: "detached" });
 });
@@ -285,11 +285,11 @@ test("an action without an answer may have been taken, and the dialog closes wit
 test("while the server is away the page keeps what it has seen, and goes on by itself", async (t) => {
   const page = await open(t, all.transactions);
   await page.route("**/api/v2/**", (route) => route.abort());
-  await page.getByText("The server has not answered since").waitFor();
+  await page.getByText("The server has not responded since").waitFor();
   if (pictures) await page.screenshot({ path: `${pictures}/away.png` });
   assert.equal(await page.getByRole("link", { name: dirty }).count(), 1);
   await page.unroute("**/api/v2/**");
-  await page.getByText("The server has not answered since").waitFor({ state: "detached" });
+  await page.getByText("The server has not responded since").waitFor({ state: "detached" });
 });
 
 test("an update keeps what somebody types and where", async (t) => {
@@ -326,7 +326,7 @@ test("the language is the browser's, and another can be chosen for good", async 
 test("the overview tells how far the nodes of a cluster are", async (t) => {
   const page = await open(t, "#/");
   const row = page.locator("tr", { hasText: "192.168.10.7:8091" });
-  assert.match(await row.innerText(), /gets the log[^]*1,204,311/);
+  assert.match(await row.innerText(), /catching up[^]*1,204,311/);
 });
 
 test("the overview works with a history that is partly read, off or unreadable", async (t) => {

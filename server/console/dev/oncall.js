@@ -66,5 +66,5 @@ test("what hangs is found and ended", async (t) => {
   await ended();
 
   await page.getByRole("link", { name: "Qiao" }).first().click();
-  await page.getByText("Nothing waits for an operator").waitFor();
+  await page.getByText("No transaction needs an operator").waitFor();
 });

@@ -95,8 +95,8 @@ test("an administrator logs in, adds an account, makes a token and logs out", as
   await page.getByRole("cell", { name: "bob", exact: true }).waitFor({ state: "detached" });
 
   await person.click();
-  await main.getByLabel("What uses it").fill("a report");
-  await main.getByRole("button", { name: "Make an access token" }).click();
+  await main.getByLabel("Purpose").fill("a report");
+  await main.getByRole("button", { name: "Create an access token" }).click();
   const secret = await main.getByText(/^qiao_/).textContent();
   await page.getByRole("cell", { name: "a report", exact: true }).waitFor();
   await check(page, "me");
