@@ -1,7 +1,7 @@
 # Run make for the list of targets. CONTRIBUTING.md says which to use when.
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated newest bench orders reads compare hotrow overload docs chart compat tags release installs vulns clean
+.PHONY: help build demo shop shops retries changed test integration workflows check flaky race lint fuzz codecs sim mutants faults history differential concurrent schedules calltrees starter kills failover chaos upgrade promise beside neighbours coexist sagas topologies tenants isolated newest bench orders reads compare hotrow overload docs site screenshot chart compat tags release installs vulns clean
 
 # Variables that a caller may set: make fuzz FUZZTIME=5m, make sim SIM='-seeds 100000' (or '-seed 42' to replay one),
 # make codecs CODECS='-codec-seed 42', make demo DEMO='--orders 500', make shop SHOP='--java all', make bench BENCH='--duration 30s'.
@@ -11,6 +11,7 @@ SIM ?=
 MUTANTS ?=
 DEMO ?=
 SHOP ?=
+SITE ?=
 BENCH ?=
 ORDERS ?= --workload all
 READS ?=
@@ -220,6 +221,20 @@ docs: ## regenerate the generated parts of the manual and of the pages beside th
 	go test ./server/config -run Documentation -update
 	go test ./protocol/ext ./server/txn ./server/api ./server/daemon ./test/schedules -run Document -rewrite
 	go test ./datasource/at ./test/history -run Document -rewrite # the last, as they need databases
+
+site: .cache/site/installed ## check the manual and build its site in bin/site; SITE='--base /qiao/' if it is served below a path (needs Node.js 20)
+	ln -sfn ../../.cache/site/node_modules script/site/node_modules
+	npm --prefix script/site run build -- $(SITE)
+
+# Some npm packages contain Go files, so they are installed where ./... and the tests of the tree do not look.
+.cache/site/installed: script/site/.npmrc script/site/package.json script/site/package-lock.json
+	mkdir -p $(@D)
+	cp $^ $(@D)
+	cd $(@D) && npm ci
+	touch $@
+
+screenshot: ## retake docs/console.png from a real server (needs Node.js, Chromium and a Chinese font)
+	QIAO_REQUIRE_ALL=1 go test -count=1 ./server/console -run Screenshot -screenshot '$(CURDIR)/docs/console.png'
 
 chart: ## check the Helm chart and render its examples to charts/rendered, which tests read; compiles Helm for minutes the first time
 	go -C script/chart build -tags helm -o ../../bin/render .

@@ -36,6 +36,16 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make integration
 
+  site:
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 20
+      - run: make site
+
   # Not for commits: a new advisory must not turn an unchanged one red.
   vulnerabilities:
     if: github.event_name == 'schedule'
