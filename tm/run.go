@@ -148,9 +148,10 @@ func (m *Manager) launch(ctx context.Context, opts Options, from origin, fn func
 	err = fn(inside)
 	if err == nil && !inside.used.Load() {
 		m.unused.Do(func() {
-			m.log.WarnContext(ctx, errdoc.NothingTookPart.Text("nothing took part in a global transaction: "+
-				"pass the context of its function to every statement and call, and open its databases with datasource.Open"),
-				"name", opts.Name, "xid", tx.XID(), "business_key", tx.key)
+			m.log.WarnContext(ctx, "nothing took part in a global transaction: "+
+				"pass the context of its function to every statement and call, and open its databases with datasource.Open",
+				"name", opts.Name, "xid", tx.XID(), "business_key", tx.key,
+				"remedy", errdoc.NothingTookPart.Text("use q.OpenDB instead of sql.Open, and pass the context"))
 		})
 	}
 	err = tx.finish(ctx, opts, err)

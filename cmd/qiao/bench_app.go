@@ -33,9 +33,7 @@ type benchAppFlags struct {
 	json                bool
 }
 
-func benchAppHelp() string {
-	var b strings.Builder
-	b.WriteString(`app measures the throughput, latency and cost of an application that uses the SDK. It
+const benchAppIntroduction = `app measures the throughput, latency and cost of an application that uses the SDK. It
 places orders on two databases, in one transaction mode after another, and prints a
 Markdown table. Progress goes to standard error.
 
@@ -89,7 +87,11 @@ table then also counts round trips:
 The last two apply to workloads in which all orders update one row and some are
 declined, under XA and under AT without counters. A busy machine can raise them.
 
-Workloads (--workload). With fewer items, more orders compete for the same row:`)
+Workloads (--workload). With fewer items, more orders compete for the same row:`
+
+func benchAppHelp() string {
+	var b strings.Builder
+	b.WriteString(benchAppIntroduction)
 	for _, w := range appbench.Workloads() {
 		fmt.Fprintf(&b, "\n  %-14s %s", w.Name, w.About)
 	}

@@ -59,7 +59,7 @@ func TestAnOperatorEndsWhatHangs(t *testing.T) {
 			h.brokenCancel()
 			h.locked()
 			require.Contains(t, h.run("lock", "list"), "no locked row matches")
-			require.Contains(t, h.run("top", "--once"), "no transaction is stuck")
+			require.Contains(t, h.run("top", "--once"), "no transaction hangs")
 			require.Contains(t, h.run("doctor"), "none waits")
 		})
 	}

@@ -13,15 +13,7 @@ import (
 	"github.com/qiao-tx/qiao/storage/javafile"
 )
 
-func newStoreImportCommand() *cobra.Command {
-	var dir string
-	var to storePlace
-	var dryRun, asJSON bool
-	var o javafile.Options
-	cmd := &cobra.Command{
-		Use:   "import",
-		Short: "Import the unfinished transactions from a Java coordinator's file store",
-		Long: `import reads the file store of a Java coordinator (store.mode=file, Seata 1.5 to 2.x),
+const storeImportHelp = `import reads the file store of a Java coordinator (store.mode=file, Seata 1.5 to 2.x),
 and writes its unfinished transactions into a Qiao store. Give that store as for
 qiao store copy. A server that starts on the store continues the transactions. It
 commits or rolls back decided transactions at once, and undecided transactions keep
@@ -46,7 +38,17 @@ Seata before 2.0 records the commit of a transaction with AT branches only after
 branches have finished, so a committed transaction can look undecided. Seata itself
 would roll it back after a restart. To avoid that, let the old coordinator idle for a
 few seconds before you stop it. If it was killed, add --park-doubtful: undecided
-transactions with AT branches then wait for an operator.`,
+transactions with AT branches then wait for an operator.`
+
+func newStoreImportCommand() *cobra.Command {
+	var dir string
+	var to storePlace
+	var dryRun, asJSON bool
+	var o javafile.Options
+	cmd := &cobra.Command{
+		Use:   "import",
+		Short: "Import the unfinished transactions from a Java coordinator's file store",
+		Long:  storeImportHelp,
 		Example: `  # show what would be imported
   qiao store import --from-java-file sessionStore/ --dry-run
 

@@ -27,7 +27,7 @@ func newStoreVerifyCommand() *cobra.Command {
 changes nothing. No server may have the directory open. verify needs as much memory as
 the server.
 
-If the data is intact, verify prints a summary of it. Otherwise it reports the damage,
+If the data is whole, verify prints a summary of it. Otherwise it reports the damage,
 the data that is lost, and how to recover.
 
 Exit codes: 0 intact, 1 damaged or unreadable, 2 invalid command line.`,
@@ -156,7 +156,7 @@ func (r *verifiedReport) write(out io.Writer) error {
 	if r.Damage != nil {
 		fmt.Fprintf(&b, "%s is damaged\n  %s\nwhat can be read:\n", r.Path, strings.ReplaceAll(r.Damage.text(), "\n", "\n  "))
 	} else {
-		fmt.Fprintf(&b, "%s is intact\n", r.Path)
+		fmt.Fprintf(&b, "%s is whole\n", r.Path)
 	}
 	fmt.Fprintf(&b, "  format        %s\n", r.Format)
 	if r.Node != "" {

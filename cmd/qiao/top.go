@@ -187,7 +187,7 @@ func (v *view) text(out io.Writer, s *snapshot) {
 	if len(s.Stuck) > 0 {
 		printTransactions(out, operator.Page[operator.Transaction]{Items: s.Stuck})
 	} else {
-		fmt.Fprintln(out, "no transaction is stuck")
+		fmt.Fprintln(out, "no transaction hangs")
 	}
 	v.last = *o
 }

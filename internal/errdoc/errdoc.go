@@ -101,13 +101,27 @@ func (t Table) Wrap(err error) error {
 	return err
 }
 
+// Bare returns the error to which a pointer was added, or err itself if it has no pointer.
+func Bare(err error) error {
+	switch err := err.(type) {
+	case *pointed:
+		return Bare(err.err)
+	case *pointedJoin:
+		return Bare(err.joinError)
+	}
+	return err
+}
+
+// pointed stands in for an error. It adds no level to the chain, because programs may inspect the result of errors.Unwrap.
 type pointed struct {
 	err   error
 	entry Entry
 }
 
-func (p *pointed) Error() string { return p.entry.Text(p.err.Error()) }
-func (p *pointed) Unwrap() error { return p.err }
+func (p *pointed) Error() string        { return p.entry.Text(p.err.Error()) }
+func (p *pointed) Unwrap() error        { return errors.Unwrap(p.err) }
+func (p *pointed) Is(target error) bool { return errors.Is(p.err, target) }
+func (p *pointed) As(target any) bool   { return errors.As(p.err, target) }
 
 // joinError is an error with several parts, such as the result of errors.Join.
 type joinError interface {

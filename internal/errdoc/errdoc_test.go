@@ -34,6 +34,8 @@ func TestAWrappedErrorMatchesAsBefore(t *testing.T) {
 		assert.NotErrorIs(t, wrapped, fs.ErrClosed)
 		found, _ := errors.AsType[*fs.PathError](wrapped)
 		assert.Same(t, cause, found)
+		assert.Equal(t, errors.Unwrap(err), errors.Unwrap(wrapped))
+		assert.Same(t, err, errdoc.Bare(table.Wrap(wrapped)))
 	}
 	parts := table.Wrap(errors.Join(cause, fs.ErrExist)).(interface{ Unwrap() []error }).Unwrap()
 	assert.Equal(t, []error{cause, fs.ErrExist}, parts)

@@ -13,6 +13,7 @@ import (
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/qiao-tx/qiao/internal/errdoc"
 	"github.com/qiao-tx/qiao/internal/redact"
 )
 
@@ -65,7 +66,7 @@ func SetBusinessKey(span trace.Span, key string) {
 // End ends a span; err, which may be nil, is why what it stands for failed.
 func End(span trace.Span, err error) {
 	if err != nil && span.IsRecording() {
-		span.SetStatus(codes.Error, redact.Text(err.Error()))
+		span.SetStatus(codes.Error, redact.Text(errdoc.Strip(err.Error())))
 	}
 	span.End()
 }

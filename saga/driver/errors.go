@@ -94,7 +94,7 @@ func (d *Driver) FailureOf(err error) *machine.Failure {
 	if f.Network == machine.NoNetwork {
 		networkClasses(f, err)
 	}
-	names := append(f.Also, runtimeException, fmt.Sprintf("%T", err))
+	names := append(f.Also, runtimeException, fmt.Sprintf("%T", errdoc.Bare(err)))
 	if f.Class == "" {
 		f.Class = names[0]
 	}

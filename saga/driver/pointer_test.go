@@ -12,5 +12,5 @@ import (
 
 func TestAStoredFailureHasNoPointerToTheManual(t *testing.T) {
 	failure := new(driver.Driver).FailureOf(errdoc.LockConflict.Wrap(errors.New("locked")))
-	assert.Equal(t, "locked", failure.Message)
+	assert.Equal(t, new(driver.Driver).FailureOf(errors.New("locked")), failure)
 }
