@@ -31,13 +31,13 @@ export function read(file) {
 }
 
 /**
- * Finds where a link on a page leads. A link with a scheme, such as https:, has no target in the repository.
+ * Finds where a link on a page leads. A web or mail address has no target in the repository.
  * @param {string} page
  * @param {string} href
  * @returns {{file: string, anchor: string} | undefined}
  */
 export function target(page, href) {
-  if (/^[a-z]+:/i.test(href)) return undefined;
+  if (/^(https?|mailto):/.test(href)) return undefined;
   const [file = "", anchor = ""] = href.split("#").map(decodeURIComponent);
   return { file: file ? path.posix.join(path.posix.dirname(page), file) : page, anchor };
 }
