@@ -12,12 +12,12 @@ export const docs = fileURLToPath(new URL("../../docs/", import.meta.url));
 /** The directories of the languages. */
 export const languages = ["", "zh/"];
 
-/** Pages that only point elsewhere, because released programs name them. They are not on the site. */
-export const pointers = languages.map((language) => `${language}frame.md`);
+/** Files that are not part of the manual: a pointer to protocol/FRAME.md, and the translation of samples/README.md. */
+export const excluded = ["frame.md", "zh/frame.md", "zh/samples.md"];
 
 export const pages = languages
   .flatMap((language) => readdirSync(docs + language).map((name) => language + name))
-  .filter((name) => name.endsWith(".md") && !pointers.includes(name));
+  .filter((name) => name.endsWith(".md") && !excluded.includes(name));
 
 /**
  * Makes VitePress read a page as GitHub does: with the same anchors, and without a syntax for attributes in braces.

@@ -2,7 +2,7 @@ import { fileURLToPath } from "node:url";
 
 import { defineConfig } from "vitepress";
 
-import { address, docs, likeGitHub, navigation, pointers, repository, target } from "../manual.js";
+import { address, docs, excluded, likeGitHub, navigation, repository, target } from "../manual.js";
 
 /**
  * Adds what the pages need beyond VitePress's own Markdown.
@@ -93,7 +93,7 @@ export default defineConfig({
   description: "Distributed transactions for Go and Java",
   head: [["link", { rel: "icon", href: "data:," }]],
   srcDir: docs,
-  srcExclude: pointers,
+  srcExclude: excluded,
   outDir: "../../bin/site",
   cacheDir: "../../.cache/site/vite",
   rewrites: { "README.md": "index.md", "zh/README.md": "zh/index.md" },
